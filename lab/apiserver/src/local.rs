@@ -116,8 +116,8 @@ impl Local {
     /// The same as for a POST.
     pub fn create(&self, kind: GroupResource, namespace: &str, object: &Value) -> Result<Value, ApiError> {
         let target = self.target(kind, namespace, "")?;
-        let object = self.complete(&target, object)?;
-        value(verbs::create(&self.api, &target, object, &self.options(), Timestamp::now())?)
+        let object = self.with_defaults(&target, object)?;
+        response_body(verbs::create(&self.api, &target, object, &self.options(), Timestamp::now())?)
     }
 
     /// Updates an object in one transaction. Nothing is written if the object is unchanged.
@@ -154,9 +154,9 @@ impl Local {
         let compute = |old: Option<&Value>| {
             let mut new = old.cloned().unwrap_or_default();
             change(&mut new);
-            Ok(Computed { object: self.complete(target, &new)?, warnings: Vec::new(), tracked: false })
+            Ok(Computed { object: self.with_defaults(target, &new)?, warnings: Vec::new(), tracked: false })
         };
-        value(verbs::change(&self.api, target, &self.options(), Timestamp::now(), rules, compute)?)
+        response_body(verbs::change(&self.api, target, &self.options(), Timestamp::now(), rules, compute)?)
     }
 
     /// Binds a pod to a node.
@@ -199,7 +199,7 @@ impl Local {
     }
 
     /// Normalizes an object and applies the defaults of its kind.
-    fn complete(&self, target: &Target, object: &Value) -> Result<Value, ApiError> {
+    fn with_defaults(&self, target: &Target, object: &Value) -> Result<Value, ApiError> {
         let schema = self.api.registry.schema(target.id);
         let mut object = decode::normalise(schema, object).map_err(ApiError::bad_request)?;
         self.info(target).strategy.default(&mut object);
@@ -207,7 +207,7 @@ impl Local {
     }
 }
 
-fn value(outcome: WriteOutcome) -> Result<Value, ApiError> {
+fn response_body(outcome: WriteOutcome) -> Result<Value, ApiError> {
     match outcome.answer {
         Answer::Stored(stored) => Ok(object::parse(&stored.body)),
         Answer::Value(value) => Ok(value),

@@ -36,35 +36,36 @@ impl Collector for Allocations {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let Usage { ranges, allocated_ports, available_ports } = &self.0;
         let ready = || ranges.iter().filter(|range| range.ready);
-        let mut ips = |name: &str, help: &str, count: fn(&service_allocators::RangeUsage) -> u64| {
-            let mut family =
-                encoder.encode_descriptor(name, help, None, ConstGauge::new(0_i64).metric_type())?;
-            for range in ready() {
-                let gauge = ConstGauge::new(i64::try_from(count(range)).unwrap_or(i64::MAX));
-                gauge.encode(family.encode_family(&[("cidr", range.prefix.to_string())])?)?;
-            }
-            Ok::<(), fmt::Error>(())
-        };
-        ips(
+        let mut encode_ip_gauge =
+            |name: &str, help: &str, count: fn(&service_allocators::RangeUsage) -> u64| {
+                let mut family =
+                    encoder.encode_descriptor(name, help, None, ConstGauge::new(0_i64).metric_type())?;
+                for range in ready() {
+                    let gauge = ConstGauge::new(i64::try_from(count(range)).unwrap_or(i64::MAX));
+                    gauge.encode(family.encode_family(&[("cidr", range.prefix.to_string())])?)?;
+                }
+                Ok::<(), fmt::Error>(())
+            };
+        encode_ip_gauge(
             "kube_apiserver_clusterip_allocator_allocated_ips",
             "Gauge measuring the number of allocated IPs for Services",
             |range| range.allocated,
         )?;
-        ips(
+        encode_ip_gauge(
             "kube_apiserver_clusterip_allocator_available_ips",
             "Gauge measuring the number of available IPs for Services",
             |range| range.available,
         )?;
-        let mut ports = |name: &str, help: &str, count: u64| {
+        let mut encode_port_gauge = |name: &str, help: &str, count: u64| {
             let gauge = ConstGauge::new(i64::try_from(count).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
         };
-        ports(
+        encode_port_gauge(
             "kube_apiserver_nodeport_allocator_allocated_ports",
             "Gauge measuring the number of allocated NodePorts for Services",
             *allocated_ports,
         )?;
-        ports(
+        encode_port_gauge(
             "kube_apiserver_nodeport_allocator_available_ports",
             "Gauge measuring the number of available NodePorts for Services",
             *available_ports,
@@ -123,8 +124,8 @@ mod tests {
 
     #[test]
     fn counter_metadata_uses_the_total_suffix() {
-        let open = "# HELP hits Hits.\n# TYPE hits counter\n# UNIT hits seconds\nhits_total 3\n# HELP fill Fill.\n# TYPE fill gauge\nfill 1\n# EOF\n";
+        let open_metrics = "# HELP hits Hits.\n# TYPE hits counter\n# UNIT hits seconds\nhits_total 3\n# HELP fill Fill.\n# TYPE fill gauge\nfill 1\n# EOF\n";
         let expected = "# HELP hits_total Hits.\n# TYPE hits_total counter\nhits_total 3\n# HELP fill Fill.\n# TYPE fill gauge\nfill 1\n";
-        assert_eq!(plain(open), expected);
+        assert_eq!(plain(open_metrics), expected);
     }
 }

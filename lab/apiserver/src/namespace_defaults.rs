@@ -23,7 +23,7 @@ use crate::store::Event;
 const SWEEP_EVERY: Duration = Duration::from_secs(30);
 const ACCOUNT: &str = "default";
 const ROOT_CA: &str = "kube-root-ca.crt";
-const KEY: &str = "ca.crt";
+const CA_KEY: &str = "ca.crt";
 const DESCRIPTION: &str = "kubernetes.io/description";
 /// Upstream's value of the description annotation.
 const DESCRIPTION_TEXT: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such \
@@ -50,13 +50,13 @@ pub async fn run(api: Arc<Api>, defaults: Defaults, closing: CancellationToken) 
         tokio::select! {
             () = closing.cancelled() => return,
             Some(batch) = events.next() => {
-                for namespace in touched(&batch) {
-                    fill(&local, &namespace, &defaults);
+                for namespace in affected_namespaces(&batch) {
+                    ensure_defaults(&local, &namespace, &defaults);
                 }
             }
             _ = sweep.tick() => {
                 for namespace in local.list(NAMESPACES, None) {
-                    fill(&local, meta(&namespace, "name"), &defaults);
+                    ensure_defaults(&local, meta(&namespace, "name"), &defaults);
                 }
             }
         }
@@ -64,8 +64,8 @@ pub async fn run(api: Arc<Api>, defaults: Defaults, closing: CancellationToken) 
 }
 
 /// Returns the namespaces whose default objects may be affected by these events.
-fn touched(batch: &[Arc<Event>]) -> BTreeSet<String> {
-    let place = |event: &Arc<Event>| {
+fn affected_namespaces(batch: &[Arc<Event>]) -> BTreeSet<String> {
+    let namespace_of = |event: &Arc<Event>| {
         let (namespace, name) = (&*event.object.namespace, &*event.object.name);
         match (namespace.is_empty(), name) {
             (true, name) => Some(name.to_owned()),
@@ -73,10 +73,10 @@ fn touched(batch: &[Arc<Event>]) -> BTreeSet<String> {
             _ => None,
         }
     };
-    batch.iter().filter_map(place).collect()
+    batch.iter().filter_map(namespace_of).collect()
 }
 
-fn fill(local: &Local, namespace: &str, defaults: &Defaults) {
+fn ensure_defaults(local: &Local, namespace: &str, defaults: &Defaults) {
     let Some(object) = local.get(NAMESPACES, "", namespace) else { return };
     if is_deleting(&object) || object.pointer("/status/phase") == Some(&json!("Terminating")) {
         return;
@@ -85,20 +85,20 @@ fn fill(local: &Local, namespace: &str, defaults: &Defaults) {
         create(local, SERVICE_ACCOUNTS, namespace, &json!({"metadata": {"name": ACCOUNT}}));
     }
     if let Some(pem) = &defaults.root_ca {
-        publish(local, namespace, pem);
+        publish_root_ca(local, namespace, pem);
     }
 }
 
-fn publish(local: &Local, namespace: &str, pem: &str) {
-    let wanted = json!({KEY: pem});
+fn publish_root_ca(local: &Local, namespace: &str, pem: &str) {
+    let wanted = json!({CA_KEY: pem});
     match local.get(CONFIG_MAPS, namespace, ROOT_CA) {
         None => {
             let metadata = json!({"name": ROOT_CA, "annotations": {DESCRIPTION: DESCRIPTION_TEXT}});
             create(local, CONFIG_MAPS, namespace, &json!({"metadata": metadata, "data": wanted}));
         }
-        Some(known)
-            if known["data"] != wanted
-                || known["metadata"]["annotations"][DESCRIPTION] != DESCRIPTION_TEXT =>
+        Some(existing)
+            if existing["data"] != wanted
+                || existing["metadata"]["annotations"][DESCRIPTION] != DESCRIPTION_TEXT =>
         {
             log_failure(
                 namespace,
@@ -141,14 +141,14 @@ mod tests {
     #[test]
     fn default_objects_are_created_once_and_repaired() {
         let local = local();
-        fill(&local, "default", &defaults());
+        ensure_defaults(&local, "default", &defaults());
         assert!(local.get(SERVICE_ACCOUNTS, "default", "default").is_some());
         let published = local.get(CONFIG_MAPS, "default", ROOT_CA).unwrap();
         assert_eq!(published["data"], json!({"ca.crt": "PEM"}));
-        fill(&local, "default", &defaults());
+        ensure_defaults(&local, "default", &defaults());
         assert_eq!(local.get(CONFIG_MAPS, "default", ROOT_CA).unwrap(), published);
         local.update(CONFIG_MAPS, ("default", ROOT_CA), |map| map["data"] = json!({"ca.crt": "x"})).unwrap();
-        fill(&local, "default", &defaults());
+        ensure_defaults(&local, "default", &defaults());
         assert_eq!(local.get(CONFIG_MAPS, "default", ROOT_CA).unwrap()["data"], json!({"ca.crt": "PEM"}));
     }
 
@@ -157,9 +157,9 @@ mod tests {
         let local = local();
         local.create(NAMESPACES, "", &json!({"metadata": {"name": "shop"}})).unwrap();
         local.delete(NAMESPACES, ("", "shop"), None, None).unwrap();
-        fill(&local, "shop", &defaults());
+        ensure_defaults(&local, "shop", &defaults());
         assert!(local.list(SERVICE_ACCOUNTS, Some("shop")).is_empty());
-        fill(&local, "nowhere", &defaults());
+        ensure_defaults(&local, "nowhere", &defaults());
     }
 
     #[tokio::test]
@@ -178,7 +178,7 @@ mod tests {
                     local.create(NAMESPACES, "", &json!({"metadata": {"name": "shop"}})).unwrap();
                 }
             }
-            let filled = || {
+            let has_defaults = || {
                 ["default", "shop"].iter().all(|namespace| {
                     local.get(SERVICE_ACCOUNTS, namespace, ACCOUNT).is_some()
                         && local.get(CONFIG_MAPS, namespace, ROOT_CA).is_some()
@@ -187,7 +187,7 @@ mod tests {
             let wait = async {
                 let (_, mut watch) = local.list_and_watch(CONFIG_MAPS).unwrap();
                 let (_, mut accounts) = local.list_and_watch(SERVICE_ACCOUNTS).unwrap();
-                while !filled() {
+                while !has_defaults() {
                     tokio::select! {
                         _ = watch.next_batch() => {}
                         _ = accounts.next_batch() => {}

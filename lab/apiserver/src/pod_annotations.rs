@@ -7,9 +7,9 @@ use serde_json::Value;
 /// The prefix of the annotations' keys.
 pub const PREFIX: &str = "lab.service-controller-manager.io/";
 
-const DURATIONS: &[&str] =
+const DURATION_NAMES: &[&str] =
     &["start-after", "ready-after", "init-takes", "flap", "fail", "complete", "ends-after"];
-const SWITCHES: &[&str] = &["init-fails", "never-ready", "run-commands"];
+const BOOLEAN_NAMES: &[&str] = &["init-fails", "never-ready", "run-commands"];
 
 /// Converts a duration such as `500ms`, `10s` or `2m` to milliseconds. A number without a unit is in seconds.
 #[must_use]
@@ -37,12 +37,12 @@ fn annotations(object: &Value) -> impl Iterator<Item = (&str, &str)> {
 }
 
 fn value_error(name: &str, value: &str) -> Option<String> {
-    if DURATIONS.contains(&name) {
+    if DURATION_NAMES.contains(&name) {
         millis(value).is_none().then(|| "expected a duration such as 500ms, 10s or 2m".to_owned())
-    } else if SWITCHES.contains(&name) {
+    } else if BOOLEAN_NAMES.contains(&name) {
         value.parse::<bool>().is_err().then(|| "expected true or false".to_owned())
     } else {
-        Some(format!("the known names are {}", [DURATIONS, SWITCHES].concat().join(", ")))
+        Some(format!("the known names are {}", [DURATION_NAMES, BOOLEAN_NAMES].concat().join(", ")))
     }
 }
 

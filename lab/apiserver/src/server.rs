@@ -286,7 +286,7 @@ impl Bound {
         api: Arc<Api>,
         keeper: Keeper,
     ) -> Result<Self, BuildError> {
-        let reached = advertised(address);
+        let client_address = advertised(address);
         let bootstrap_settings = bootstrap_settings(&config, address);
         let authority = match &config.data_dir {
             Some(dir) => Authority::load_or_generate(dir)?,
@@ -294,19 +294,20 @@ impl Bound {
         };
         let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
         let mut names = loopback.to_vec();
-        let own = address::of_machine(address).into_iter().map(|own| own.ip());
-        let more = [reached.ip(), bootstrap_settings.advertise.ip()].into_iter().chain(own);
+        let machine_ips =
+            address::of_machine(address).into_iter().map(|machine_address| machine_address.ip());
+        let more = [client_address.ip(), bootstrap_settings.advertise.ip()].into_iter().chain(machine_ips);
         names.extend(more.filter(|ip| !loopback.contains(ip)));
         names.extend(config.service_cidrs.iter().filter_map(|range| range.hosts().next()));
         let tls = authority.server_config(&names)?;
         let token = config.token.unwrap_or_else(Token::random);
         if let Some(path) = config.kubeconfig {
-            let text = kubeconfig::render(&format!("https://{reached}"), authority.pem(), &token);
+            let text = kubeconfig::render(&format!("https://{client_address}"), authority.pem(), &token);
             kubeconfig::destination(&path)
                 .and_then(|file| write_private(&file, &text))
                 .map_err(|source| BuildError::Kubeconfig { path, source })?;
         }
-        let app = app(api, token, reached);
+        let app = app(api, token, client_address);
         Ok(Self {
             listener,
             address,

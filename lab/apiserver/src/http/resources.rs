@@ -80,7 +80,7 @@ pub fn serve(
     kind: &mut RequestInfo,
 ) -> Result<Response<Body>, ApiError> {
     let registry = &shared.api.registry;
-    let Some((mut target, watched)) = path::resolve(registry, parts.uri.path()) else {
+    let Some((mut target, is_watch_path)) = path::resolve(registry, parts.uri.path()) else {
         let place = path::place(parts.uri.path()).unwrap_or_default();
         return Err(unserved::unserved_error(&parts.method, &place));
     };
@@ -98,7 +98,7 @@ pub fn serve(
     target.id = registry.stored(target.id);
     kind.subresource = target.sub_name().unwrap_or_default();
     let wants_watch = target.name.is_empty() && query.flag("watch").unwrap_or(false);
-    let verb = verb_of(&parts.method, &target, info, watched || wants_watch)?;
+    let verb = verb_of(&parts.method, &target, info, is_watch_path || wants_watch)?;
     kind.verb = verb.name();
     let rendering = negotiate(
         header(&parts.headers, ACCEPT),
@@ -136,12 +136,12 @@ fn verb_of(method: &Method, target: &Target, info: &ResourceInfo, watch: bool) -
         Method::DELETE if target.sub.is_none() => Some(Verb::Delete),
         _ => None,
     };
-    let everywhere = collection && info.namespaced() && target.namespace.is_empty();
+    let all_namespaces = collection && info.namespaced() && target.namespace.is_empty();
     let allowed = verb.filter(|verb| match target.sub {
         Some(sub) => sub.verbs.contains(verb),
         None => {
             info.verbs.contains(verb)
-                && !(everywhere && matches!(verb, Verb::Create | Verb::DeleteCollection))
+                && !(all_namespaces && matches!(verb, Verb::Create | Verb::DeleteCollection))
         }
     });
     allowed.ok_or_else(|| status::method_not_allowed().into())
@@ -186,7 +186,7 @@ impl Request<'_> {
         })
     }
 
-    fn show(&self, answer: &Answer, code: StatusCode) -> Result<Response<Body>, ApiError> {
+    fn object_response(&self, answer: &Answer, code: StatusCode) -> Result<Response<Body>, ApiError> {
         if self.rendering.shape == Shape::MetadataList && !matches!(answer, Answer::Status(_)) {
             let what = "PartialObjectMetadataList, but the requested object is not a list";
             return Err(status::other_shape(what, self.info.group, self.info.kind).into());
@@ -194,7 +194,7 @@ impl Request<'_> {
         Ok(respond::answer(self.info, answer, code, self.view()?))
     }
 
-    fn show_list(&self, page: Page) -> Result<Response<Body>, ApiError> {
+    fn list_response(&self, page: Page) -> Result<Response<Body>, ApiError> {
         if self.rendering.shape == Shape::Metadata {
             let what = "PartialObjectMetadata, but the requested object is a list";
             let kind = format!("{}List", self.info.kind);
@@ -209,7 +209,7 @@ impl Request<'_> {
             Done::Created => StatusCode::CREATED,
             Done::Accepted => StatusCode::ACCEPTED,
         };
-        let mut response = self.show(&outcome.answer, code)?;
+        let mut response = self.object_response(&outcome.answer, code)?;
         warning::append(response.headers_mut(), &outcome.warnings);
         Ok(response)
     }
@@ -224,7 +224,7 @@ impl Request<'_> {
             }
         }
         let answer = self.api().get(&self.target)?;
-        self.show(&answer, StatusCode::OK)
+        self.object_response(&answer, StatusCode::OK)
     }
 
     fn selection(&self, options: &ListOptions) -> Result<Selection, ApiError> {
@@ -246,7 +246,7 @@ impl Request<'_> {
             selection: &selection,
         };
         let page = verbs::list(self.api(), &self.target, &request)?;
-        self.show_list(page)
+        self.list_response(page)
     }
 
     fn watch(&self) -> Result<Response<Body>, ApiError> {
@@ -267,7 +267,7 @@ impl Request<'_> {
     }
 
     /// Converts the client's object into its stored form.
-    fn take(&self, live: Option<&Value>, value: Value) -> Result<Value, ApiError> {
+    fn convert_to_stored(&self, live: Option<&Value>, value: Value) -> Result<Value, ApiError> {
         let Some(form) = self.form else { return Ok(respond::in_version(value, self.storage_version)) };
         if !self.target.name.is_empty() && meta(&value, "name") != self.target.name {
             return Err(verbs::other_name(meta(&value, "name"), &self.target.name));
@@ -299,10 +299,10 @@ impl Request<'_> {
         }
         let Decoded { value, warnings } = self.decode(bytes, &options)?;
         if let Some(review) = self.info.review {
-            return self.respond(&verbs::warned(self.answer(review, value, &options), warnings)?);
+            return self.respond(&verbs::warned(self.evaluate_review(review, value, &options), warnings)?);
         }
         let created = self
-            .take(None, value)
+            .convert_to_stored(None, value)
             .and_then(|object| verbs::create(self.api(), &self.target, object, &options, self.now));
         self.respond(&verbs::warned(created, warnings)?)
     }
@@ -324,7 +324,7 @@ impl Request<'_> {
     }
 
     /// Evaluates a review. Nothing is stored.
-    fn answer(
+    fn evaluate_review(
         &self,
         review: Review,
         mut submitted: Value,
@@ -333,8 +333,8 @@ impl Request<'_> {
         verbs::match_namespace(&mut submitted, &self.target.namespace)?;
         let context = UpdateContext { manager: &options.manager, subresource: None, now: self.now };
         track_update(self.schema, None, &mut submitted, &context);
-        let holder = Arc::new(Caller::admin());
-        let caller = self.parts.extensions.get::<Arc<Caller>>().unwrap_or(&holder);
+        let token_holder = Arc::new(Caller::admin());
+        let caller = self.parts.extensions.get::<Arc<Caller>>().unwrap_or(&token_holder);
         let review_context = ReviewContext { caller, token: &self.shared.token, now: self.now };
         let answer = reviews::answer(review, submitted, &review_context)?;
         Ok(WriteOutcome { answer: Answer::Value(answer), done: Done::Created, warnings: Vec::new() })
@@ -360,28 +360,32 @@ impl Request<'_> {
             patch: false,
         };
         verbs::change_apart(self.api(), &self.target, options, self.now, rules, |live| {
-            Ok(Computed { object: self.take(live, value.clone())?, warnings: Vec::new(), tracked: false })
+            Ok(Computed {
+                object: self.convert_to_stored(live, value.clone())?,
+                warnings: Vec::new(),
+                tracked: false,
+            })
         })
     }
 
     fn patch(
         &self,
         body: Result<Bytes, ApiError>,
-        kind: &mut RequestInfo,
+        request_info: &mut RequestInfo,
     ) -> Result<Response<Body>, ApiError> {
         let form = body::patch_kind(&self.parts.headers)?;
         let bytes = body?;
         let is_apply = form == PatchKind::Apply;
         if is_apply {
-            kind.verb = "APPLY";
+            request_info.verb = "APPLY";
         }
         let options = write_options(&self.query, WriteVerb::Patch { apply: is_apply }, self.user_agent())?;
-        let makes = match self.target.part() {
+        let can_create = match self.target.part() {
             Subresource::None => true,
             Subresource::Status => self.info.strategy.create_on_update(),
             _ => false,
         };
-        let rules = Rules { create: is_apply && makes, uid: None, patch: true };
+        let rules = Rules { create: is_apply && can_create, uid: None, patch: true };
         let schema = self.schema;
         let outcome = verbs::change_apart(self.api(), &self.target, &options, self.now, rules, |stored| {
             let shown = self.form.and_then(|form| stored.map(form.show));
@@ -415,7 +419,7 @@ impl Request<'_> {
             if self.form.is_none() {
                 self.info.strategy.default(&mut object);
             }
-            let object = self.take(stored, object)?;
+            let object = self.convert_to_stored(stored, object)?;
             Ok(Computed { object, warnings, tracked: is_apply && self.form.is_none() })
         })?;
         self.respond(&outcome)
@@ -439,7 +443,7 @@ impl Request<'_> {
         };
         let page = verbs::list(self.api(), &self.target, &request)?;
         verbs::delete_collection(self.api(), &self.target, &page.objects, &options, self.now)?;
-        self.show_list(page)
+        self.list_response(page)
     }
 
     /// Reads the options of a delete from the body, or from the query if the body is empty.

@@ -112,15 +112,15 @@ pub(crate) fn list(info: &ResourceInfo, prefix: &str, page: Page, view: View) ->
         as_stored: shape == Shape::Object && view.is_verbatim() && !info.strategy.decorates(),
         view,
     };
-    let (mut head, member) = envelope(info, view.rendering, &meta);
+    let (mut head, items_field) = envelope(info, view.rendering, &meta);
     if format == Format::Json && !pretty {
         // Remove the closing brace of the envelope, so that the items can be appended.
         let mut text = head.to_string();
         text.pop();
-        let _ = write!(text, ",\"{member}\":[");
+        let _ = write!(text, ",\"{items_field}\":[");
         return streamed(&text, items, page.objects);
     }
-    head[member] = page.objects.iter().map(|stored| items.value(stored)).collect();
+    head[items_field] = page.objects.iter().map(|stored| items.value(stored)).collect();
     text(StatusCode::OK, format.content_type(), value_text(&head, format, pretty))
 }
 
@@ -166,13 +166,13 @@ impl Items {
         let version = self.view.rendering.meta_version();
         match self.view.rendering.shape {
             Shape::Object if self.view.api_version.is_some() => object,
-            Shape::Object => bare(object),
+            Shape::Object => without_type_meta(object),
             Shape::Metadata | Shape::MetadataList => partial(&object, version),
             Shape::Table => table::row(self.table, object, self.view.now, self.view.include, version),
         }
     }
 
-    fn put(&self, stored: &Stored, out: &mut BytesMut) {
+    fn write_item(&self, stored: &Stored, out: &mut BytesMut) {
         if self.as_stored {
             put_item(out, &stored.body, &self.prefix);
         } else {
@@ -182,7 +182,7 @@ impl Items {
 }
 
 /// Removes `kind` and `apiVersion`, which list items do not have.
-fn bare(mut object: Value) -> Value {
+fn without_type_meta(mut object: Value) -> Value {
     if let Some(map) = object.as_object_mut() {
         map.remove("kind");
         map.remove("apiVersion");
@@ -197,22 +197,22 @@ fn streamed(head: &str, items: Items, objects: Vec<Arc<Stored>>) -> Response<Bod
     let content_type = Format::Json.content_type();
     if size <= CHUNK_BYTES {
         for stored in &objects {
-            items.put(stored, writer.item());
+            items.write_item(stored, writer.item());
         }
         return text(StatusCode::OK, content_type, writer.finish());
     }
     let mut rest = objects.into_iter();
     let mut writer = Some(writer);
-    let pieces = std::iter::from_fn(move || {
+    let chunks = std::iter::from_fn(move || {
         let current = writer.as_mut()?;
         for stored in rest.by_ref() {
-            items.put(&stored, current.item());
+            items.write_item(&stored, current.item());
             if current.pending() >= CHUNK_BYTES {
                 return Some(current.take());
             }
         }
         writer.take().map(ListWriter::finish)
     });
-    let pieces = stream::iter(pieces.map(Ok::<Bytes, std::convert::Infallible>));
-    text(StatusCode::OK, content_type, Body::from_stream(pieces))
+    let chunks = stream::iter(chunks.map(Ok::<Bytes, std::convert::Infallible>));
+    text(StatusCode::OK, content_type, Body::from_stream(chunks))
 }

@@ -41,7 +41,7 @@ pub(crate) fn answer(
     match review {
         Review::Token => review_token(submitted, review_context.token),
         Review::SelfSubject => {
-            let mut answer = bare(&submitted);
+            let mut answer = empty_review(&submitted);
             answer["metadata"] = json!({ "creationTimestamp": time_text(review_context.now) });
             answer["status"] = json!({ "userInfo": review_context.caller.user_info() });
             Ok(answer)
@@ -50,7 +50,7 @@ pub(crate) fn answer(
             if text(&submitted, "/spec/namespace").is_empty() {
                 return Err(ApiError::bad_request("no namespace on request"));
             }
-            let mut answer = bare(&submitted);
+            let mut answer = empty_review(&submitted);
             answer["spec"] = json!({});
             answer["status"] = authorize::rules(review_context.caller);
             Ok(answer)
@@ -71,7 +71,7 @@ pub(crate) fn answer(
 
 /// Returns an object with only `kind` and `apiVersion`. For some reviews, upstream responds with such a new object instead of the
 /// submitted review.
-fn bare(submitted: &Value) -> Value {
+fn empty_review(submitted: &Value) -> Value {
     json!({ "kind": submitted["kind"], "apiVersion": submitted["apiVersion"], "metadata": {} })
 }
 
@@ -79,13 +79,13 @@ fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-fn review_token(mut submitted: Value, known: &Token) -> Result<Value, ApiError> {
+fn review_token(mut submitted: Value, server_token: &Token) -> Result<Value, ApiError> {
     let token = text(&submitted, "/spec/token");
     if token.is_empty() {
         return Err(ApiError::bad_request("token is required for TokenReview in authentication"));
     }
     let audiences = submitted.pointer("/spec/audiences").cloned();
-    submitted["status"] = if known.admits(token) {
+    submitted["status"] = if server_token.admits(token) {
         let mut status = json!({ "authenticated": true, "user": Caller::admin().user_info() });
         // The token is valid for every audience.
         if let Some(audiences) = audiences.filter(|list| list.as_array().is_some_and(|list| !list.is_empty()))
@@ -136,7 +136,7 @@ fn subject(submitted: &Value) -> Caller {
 /// Returns the action that an access review is about.
 fn action(submitted: &Value) -> Action {
     let part = |field: &str| text(submitted, &format!("/spec/resourceAttributes/{field}")).to_owned();
-    if given(submitted, "resourceAttributes").is_some() {
+    if spec_field(submitted, "resourceAttributes").is_some() {
         Action::Resource {
             verb: part("verb"),
             group: part("group"),
@@ -153,20 +153,24 @@ fn action(submitted: &Value) -> Action {
     }
 }
 
-fn given<'a>(submitted: &'a Value, field: &str) -> Option<&'a Value> {
+fn spec_field<'a>(submitted: &'a Value, field: &str) -> Option<&'a Value> {
     submitted.get("spec")?.get(field).filter(|value| !value.is_null())
 }
 
-/// Validates the fields that all access reviews share. If `named` is set, the review must name a user or a group.
-fn spec_faults(submitted: &Value, named: bool) -> FieldErrors {
+/// Validates the fields that all access reviews share. If `requires_subject` is set, the review must name a user or a group.
+fn spec_faults(submitted: &Value, requires_subject: bool) -> FieldErrors {
     let path = Path::root("spec");
-    let (resource, other) =
-        (given(submitted, "resourceAttributes"), given(submitted, "nonResourceAttributes"));
+    let (resource, non_resource) =
+        (spec_field(submitted, "resourceAttributes"), spec_field(submitted, "nonResourceAttributes"));
     let mut faults = FieldErrors::new();
-    match (resource, other) {
-        (Some(_), Some(other)) => {
+    match (resource, non_resource) {
+        (Some(_), Some(non_resource)) => {
             let why = "cannot be specified in combination with resourceAttributes";
-            faults.push(errors::invalid(path.child("nonResourceAttributes"), internal_form(other), why));
+            faults.push(errors::invalid(
+                path.child("nonResourceAttributes"),
+                internal_form(non_resource),
+                why,
+            ));
         }
         (None, None) => {
             let why = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
@@ -175,7 +179,7 @@ fn spec_faults(submitted: &Value, named: bool) -> FieldErrors {
         _ => {}
     }
     let groups = submitted.pointer("/spec/groups").and_then(Value::as_array);
-    if named && text(submitted, "/spec/user").is_empty() && groups.is_none_or(Vec::is_empty) {
+    if requires_subject && text(submitted, "/spec/user").is_empty() && groups.is_none_or(Vec::is_empty) {
         faults.push(errors::invalid(
             path.child("user"),
             "",
@@ -185,10 +189,12 @@ fn spec_faults(submitted: &Value, named: bool) -> FieldErrors {
     if let Some(attributes) = resource.and_then(|value| ResourceAttributes::deserialize(value).ok()) {
         faults.extend(selector_faults(&attributes, &path.child("resourceAttributes")));
     }
-    let kept: &[&str] = if submitted["kind"] == "LocalSubjectAccessReview" { &["namespace"] } else { &[] };
-    let rest = metadata_except(submitted, kept);
+    let allowed_fields: &[&str] =
+        if submitted["kind"] == "LocalSubjectAccessReview" { &["namespace"] } else { &[] };
+    let rest = metadata_except(submitted, allowed_fields);
     if !rest.is_empty() {
-        let why = if kept.is_empty() { "must be empty" } else { "must be empty except for namespace" };
+        let why =
+            if allowed_fields.is_empty() { "must be empty" } else { "must be empty except for namespace" };
         let shown = ObjectMeta::deserialize(&submitted["metadata"]).map(|metadata| BadValue::json(&metadata));
         faults.push(errors::invalid("metadata", shown.unwrap_or(BadValue::Null), why));
     }
@@ -203,10 +209,12 @@ fn internal_form(value: &Value) -> BadValue {
     BadValue::Json(format!("{{\"Path\":{},\"Verb\":{}}}", quoted(path), quoted(verb)))
 }
 
-/// Returns the non-empty metadata fields, except `managedFields` and the fields named in `kept`.
-fn metadata_except(submitted: &Value, kept: &[&str]) -> Map<String, Value> {
+/// Returns the non-empty metadata fields, except `managedFields` and the fields named in `allowed_fields`.
+fn metadata_except(submitted: &Value, allowed_fields: &[&str]) -> Map<String, Value> {
     let mut rest = submitted["metadata"].as_object().cloned().unwrap_or_default();
-    rest.retain(|name, value| name != "managedFields" && !kept.contains(&name.as_str()) && !is_empty(value));
+    rest.retain(|name, value| {
+        name != "managedFields" && !allowed_fields.contains(&name.as_str()) && !is_empty(value)
+    });
     rest
 }
 
@@ -224,13 +232,13 @@ fn is_empty(value: &Value) -> bool {
 fn local_faults(submitted: &Value) -> FieldErrors {
     let mut faults = FieldErrors::new();
     let namespace = text(submitted, "/spec/resourceAttributes/namespace");
-    if given(submitted, "resourceAttributes").is_some() && namespace != meta(submitted, "namespace") {
+    if spec_field(submitted, "resourceAttributes").is_some() && namespace != meta(submitted, "namespace") {
         let why = "must match metadata.namespace";
         faults.push(errors::invalid("spec.resourceAttributes.namespace", namespace, why));
     }
-    if let Some(other) = given(submitted, "nonResourceAttributes") {
+    if let Some(non_resource) = spec_field(submitted, "nonResourceAttributes") {
         let why = "disallowed on this kind of request";
-        faults.push(errors::invalid("spec.nonResourceAttributes", internal_form(other), why));
+        faults.push(errors::invalid("spec.nonResourceAttributes", internal_form(non_resource), why));
     }
     faults
 }
@@ -241,28 +249,28 @@ fn selector_faults(attributes: &ResourceAttributes, path: &Path) -> FieldErrors 
     if let Some(selector) = &attributes.field_selector {
         let path = path.child("fieldSelector");
         let list = selector.requirements.as_deref().unwrap_or_default();
-        faults.extend(either(selector.raw_selector.as_deref(), list.len(), &path));
-        for (at, one) in list.iter().enumerate() {
+        faults.extend(selector_form_faults(selector.raw_selector.as_deref(), list.len(), &path));
+        for (at, requirement) in list.iter().enumerate() {
             let path = path.child("requirements").index(at);
-            if one.key.is_empty() {
+            if requirement.key.is_empty() {
                 faults.push(errors::required(path.child("key"), "must be specified"));
             }
-            faults.extend(value_faults(&one.operator, one.values.as_deref(), &path));
+            faults.extend(value_faults(&requirement.operator, requirement.values.as_deref(), &path));
         }
     }
     if let Some(selector) = &attributes.label_selector {
         let path = path.child("labelSelector");
         let list = selector.requirements.as_deref().unwrap_or_default();
-        faults.extend(either(selector.raw_selector.as_deref(), list.len(), &path));
-        for (at, one) in list.iter().enumerate() {
+        faults.extend(selector_form_faults(selector.raw_selector.as_deref(), list.len(), &path));
+        for (at, requirement) in list.iter().enumerate() {
             let path = path.child("requirements").index(at);
-            faults.extend(value_faults(&one.operator, one.values.as_deref(), &path));
-            let key = names::qualified_name(&one.key).into_iter();
-            faults.extend(key.map(|why| errors::invalid(path.child("key"), one.key.as_str(), why)));
-            for (at, value) in one.values.iter().flatten().enumerate() {
+            faults.extend(value_faults(&requirement.operator, requirement.values.as_deref(), &path));
+            let key = names::qualified_name(&requirement.key).into_iter();
+            faults.extend(key.map(|why| errors::invalid(path.child("key"), requirement.key.as_str(), why)));
+            for (at, value) in requirement.values.iter().flatten().enumerate() {
                 let path = path.child("values").index(at);
-                let wrong = names::label_value(value).into_iter();
-                faults.extend(wrong.map(|why| errors::invalid(&path, value.as_str(), why)));
+                let reasons = names::label_value(value).into_iter();
+                faults.extend(reasons.map(|why| errors::invalid(&path, value.as_str(), why)));
             }
         }
     }
@@ -270,7 +278,7 @@ fn selector_faults(attributes: &ResourceAttributes, path: &Path) -> FieldErrors 
 }
 
 /// A selector must have exactly one of `rawSelector` and `requirements`.
-fn either(raw: Option<&str>, requirements: usize, path: &Path) -> FieldErrors {
+fn selector_form_faults(raw: Option<&str>, requirements: usize, path: &Path) -> FieldErrors {
     match (raw.filter(|text| !text.is_empty()), requirements) {
         (Some(text), 1..) => {
             let why = "may not specified at the same time as requirements";

@@ -63,7 +63,7 @@ impl Beside {
 
 /// Returns the server as a tower service that requires the token, for network connections.
 pub fn router(app: Arc<App>) -> Router {
-    trusting(Arc::clone(&app)).layer(axum::middleware::from_fn_with_state(app, guard))
+    trusting(Arc::clone(&app)).layer(axum::middleware::from_fn_with_state(app, auth_middleware))
 }
 
 /// Returns the server without the token check, for clients in this process.
@@ -94,17 +94,21 @@ type AppState = State<Arc<App>>;
 
 /// Authenticates and authorizes a request, and marks the response as not cacheable. Requests for the additional router are passed on
 /// unchecked, because that router authenticates and authorizes them itself.
-async fn guard(State(app): AppState, mut request: Request, next: axum::middleware::Next) -> Response {
+async fn auth_middleware(
+    State(app): AppState,
+    mut request: Request,
+    next: axum::middleware::Next,
+) -> Response {
     if let Some(beside) = app.beside.get().filter(|beside| beside.serves(request.uri().path())) {
         return beside.router.clone().oneshot(request).await.into_response();
     }
-    let asked = tracing::enabled!(tracing::Level::TRACE)
+    let traced_request = tracing::enabled!(tracing::Level::TRACE)
         .then(|| (request.method().clone(), request.uri().clone(), std::time::Instant::now()));
-    let mut response = match admit(&app.shared.token, &mut request) {
+    let mut response = match check_access(&app.shared.token, &mut request) {
         Ok(()) => next.run(request).await,
         Err(error) => errors::respond(&error, Rendering::default()),
     };
-    if let Some((method, uri, begun)) = asked {
+    if let Some((method, uri, begun)) = traced_request {
         tracing::trace!(%method, %uri, code = response.status().as_u16(), took = ?begun.elapsed(), "request");
     }
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
@@ -113,22 +117,22 @@ async fn guard(State(app): AppState, mut request: Request, next: axum::middlewar
 
 /// Authenticates a request, applies impersonation and authorizes it. If the caller is not the user that the token belongs to, the
 /// caller is stored in the request's extensions.
-fn admit(token: &Token, request: &mut Request) -> Result<(), ApiError> {
+fn check_access(token: &Token, request: &mut Request) -> Result<(), ApiError> {
     let identity = authenticate(token, request.headers(), request.uri().path())?;
-    let wanted = Caller::impersonated(request.headers())?;
-    if identity == Identity::TokenHolder && wanted.is_none() {
+    let impersonated_user = Caller::impersonated(request.headers())?;
+    if identity == Identity::TokenHolder && impersonated_user.is_none() {
         return Ok(());
     }
     let authenticated = if identity == Identity::TokenHolder { Caller::admin() } else { Caller::anonymous() };
-    let caller = match wanted {
-        Some(wanted) => {
-            authorize(&authenticated, &Action::impersonate(&wanted.username))?;
-            wanted
+    let caller = match impersonated_user {
+        Some(impersonated_user) => {
+            authorize(&authenticated, &Action::impersonate(&impersonated_user.username))?;
+            impersonated_user
         }
         None => authenticated,
     };
-    let watches = Query::parse(request.uri().query().unwrap_or_default()).flag("watch").unwrap_or(false);
-    authorize(&caller, &Action::of(request.method(), request.uri().path(), watches))?;
+    let is_watch = Query::parse(request.uri().query().unwrap_or_default()).flag("watch").unwrap_or(false);
+    authorize(&caller, &Action::of(request.method(), request.uri().path(), is_watch))?;
     request.extensions_mut().insert(Arc::new(caller));
     Ok(())
 }
@@ -202,9 +206,9 @@ async fn resource(State(app): AppState, request: Request) -> Response {
     let begun = Instant::now();
     let path = request.uri().path().to_owned();
     if let Some(server) = app.pods.get()
-        && let Some(asked) = PodRequest::of(&path)
+        && let Some(pod_request) = PodRequest::of(&path)
     {
-        return forward_to_pod(&app, server.as_ref(), asked, request).await;
+        return forward_to_pod(&app, server.as_ref(), pod_request, request).await;
     }
     let (parts, body) = request.into_parts();
     if parts.method == Method::GET
@@ -232,36 +236,35 @@ async fn resource(State(app): AppState, request: Request) -> Response {
 async fn forward_to_pod(
     app: &App,
     server: &dyn PodServer,
-    asked: PodRequest<'_>,
+    pod_request: PodRequest<'_>,
     request: Request,
 ) -> Response {
     let api = &app.shared.api;
-    let resource = match asked.whose {
+    let resource = match pod_request.whose {
         Whose::Pod => "pods",
         Whose::Service => "services",
     };
-    let exists = api
-        .registry
-        .id("", resource)
-        .is_some_and(|id| api.store.read(|view| view.get(id, asked.namespace, asked.name).is_some()));
+    let exists = api.registry.id("", resource).is_some_and(|id| {
+        api.store.read(|view| view.get(id, pod_request.namespace, pod_request.name).is_some())
+    });
     if exists {
-        return server.answer(asked, request).await;
+        return server.answer(pod_request, request).await;
     }
-    errors::respond(&status::not_found("", resource, asked.name).into(), Rendering::default())
+    errors::respond(&status::not_found("", resource, pod_request.name).into(), Rendering::default())
 }
 
 /// Handles a resource request and records its metrics.
 fn serve(app: &App, parts: &Parts, body: Result<Bytes, ApiError>, begun: Instant) -> Response {
-    let mut kind = RequestInfo::default();
-    let result = resources::serve(&app.shared, parts, body, &mut kind);
-    if parts.method != Method::GET && kind.resource == app.shared.api.registry.definitions() {
+    let mut request_info = RequestInfo::default();
+    let result = resources::serve(&app.shared, parts, body, &mut request_info);
+    if parts.method != Method::GET && request_info.resource == app.shared.api.registry.definitions() {
         app.shared.api.registry.load_definitions(&app.shared.api.store);
     }
     let mut response = to_response(parts, result);
-    let info = kind.resource.map(|id| app.shared.api.registry.info(id));
+    let info = request_info.resource.map(|id| app.shared.api.registry.info(id));
     if let Some(text) = info.and_then(|info| info.strategy.deprecation()) {
         warning::prepend(response.headers_mut(), text);
     }
-    app.metrics.observe(&app.shared.api.registry, parts, kind, response.status(), begun.elapsed());
+    app.metrics.observe(&app.shared.api.registry, parts, request_info, response.status(), begun.elapsed());
     response
 }

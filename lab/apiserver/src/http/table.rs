@@ -44,15 +44,15 @@ pub(crate) fn columns(table: &Table) -> Value {
     json!((table.columns)())
 }
 
-/// Returns a table with these rows. `headers` is whether to include the column definitions, which a watch sends only in its first event.
+/// Returns a table with these rows. `with_columns` is whether to include the column definitions, which a watch sends only in its first event.
 pub(crate) fn table(
     info: &ResourceInfo,
     metadata: &Value,
     rows: &[Value],
-    headers: bool,
+    with_columns: bool,
     version: &str,
 ) -> Value {
-    let columns = if headers { columns(info.table) } else { json!([]) };
+    let columns = if with_columns { columns(info.table) } else { json!([]) };
     json!({
         "kind": "Table", "apiVersion": version, "metadata": metadata,
         "columnDefinitions": columns, "rows": rows,
@@ -82,11 +82,11 @@ pub(crate) fn single(
     object: Value,
     now: Timestamp,
     include: Include,
-    headers: bool,
+    with_columns: bool,
     meta_version: &str,
 ) -> Value {
     let version = object.get("metadata").and_then(|m| m.get("resourceVersion")).cloned();
     let metadata = version.map_or_else(|| json!({}), |version| json!({ "resourceVersion": version }));
     let rows = [row(info.table, object, now, include, meta_version)];
-    table(info, &metadata, &rows, headers, meta_version)
+    table(info, &metadata, &rows, with_columns, meta_version)
 }

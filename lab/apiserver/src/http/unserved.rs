@@ -13,7 +13,7 @@ use crate::registry::error::ApiError;
 use super::path::Place;
 
 /// The documentation page that lists the served resources.
-const PAGE: &str = "docs/lab-api.md";
+const DOCS_PAGE: &str = "docs/lab-api.md";
 
 /// The unserved resources. Each entry has a group, a version, and plural resource names separated by spaces.
 const RESOURCES: &[(&str, &str, &str)] = &[
@@ -27,7 +27,7 @@ const RESOURCES: &[(&str, &str, &str)] = &[
 ];
 
 /// The unserved subresources of served resources, each with the reason why it is not served.
-const PARTS: &[(&str, &str, &str)] = &[
+const SUBRESOURCES: &[(&str, &str, &str)] = &[
     ("pods", "log", "simulated pods have no logs without --network"),
     ("pods", "exec", "simulated pods run no commands without --network"),
     ("pods", "attach", "simulated pods have no output without --network"),
@@ -45,7 +45,7 @@ pub(crate) fn is_known(registry: &Registry, group: &str) -> bool {
 
 /// Returns the error for a request for an unserved resource.
 pub(crate) fn unserved_error(method: &Method, place: &Place) -> ApiError {
-    let part = PARTS.iter().find(|(resource, part, _)| {
+    let part = SUBRESOURCES.iter().find(|(resource, part, _)| {
         place.group.is_empty() && *resource == place.resource && *part == place.subresource
     });
     if let Some((resource, part, why)) = part {
@@ -60,30 +60,30 @@ pub(crate) fn unserved_error(method: &Method, place: &Place) -> ApiError {
         return status::no_such_resource().into();
     }
     let collection = place.name.is_empty();
-    let fits = match *method {
+    let is_method_allowed = match *method {
         Method::GET | Method::HEAD | Method::DELETE => true,
         Method::POST => collection || !place.subresource.is_empty(),
         Method::PUT | Method::PATCH => !collection,
         _ => false,
     };
-    if !fits || (place.resource == "componentstatuses" && *method != Method::GET) {
+    if !is_method_allowed || (place.resource == "componentstatuses" && *method != Method::GET) {
         return status::method_not_allowed().into();
     }
-    let mut refused = status::no_such_resource();
+    let mut not_found = status::no_such_resource();
     let what = status::qualified(&place.group, &place.resource);
-    let beginning = refused.message.unwrap_or_default();
-    refused.message = Some(format!(
-        "{beginning}: the lab does not serve {what}; {PAGE} and `kubectl api-resources` list what it serves"
+    let standard_message = not_found.message.unwrap_or_default();
+    not_found.message = Some(format!(
+        "{standard_message}: the lab does not serve {what}; {DOCS_PAGE} and `kubectl api-resources` list what it serves"
     ));
-    refused.details = Some(StatusDetails {
+    not_found.details = Some(StatusDetails {
         group: Some(place.group.clone()).filter(|group| !group.is_empty()),
         kind: Some(place.resource.clone()),
         ..StatusDetails::default()
     });
-    refused.into()
+    not_found.into()
 }
 
 /// Returns the 501 for an unserved subresource of a served resource.
 fn not_implemented(resource: &str, name: &str, part: &str, why: &str) -> ApiError {
-    status::not_implemented(resource, name, &format!("{part} is not served: {why} ({PAGE})")).into()
+    status::not_implemented(resource, name, &format!("{part} is not served: {why} ({DOCS_PAGE})")).into()
 }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use http::header::{HeaderMap, HeaderValue, WARNING};
 
 /// Formats a warning as the value of one header.
-fn value(text: &str) -> Option<HeaderValue> {
+fn header_value(text: &str) -> Option<HeaderValue> {
     let mut out = String::with_capacity(text.len() + 10);
     out.push_str("299 - \"");
     for c in text.chars() {
@@ -34,21 +34,22 @@ pub(crate) fn append(headers: &mut HeaderMap, texts: &[String]) {
     let distinct = || texts.iter().filter(|text| !text.is_empty());
     let mut total = 0_usize;
     // Counting stops as soon as the total exceeds the limit.
-    let whole = distinct().all(|text| {
+    let is_within_limit = distinct().all(|text| {
         total += if seen.insert(text) { text.chars().take(MAX_TOTAL + 1).count() } else { 0 };
         total <= MAX_TOTAL
     });
     let (mut seen, mut written) = (HashSet::new(), 0);
     for text in distinct() {
-        if written >= MAX_TOTAL && !whole {
+        if written >= MAX_TOTAL && !is_within_limit {
             return;
         }
         if !seen.insert(text) {
             continue;
         }
-        let text: String = text.chars().take(if whole { MAX_TOTAL } else { TRUNCATED_LENGTH }).collect();
+        let text: String =
+            text.chars().take(if is_within_limit { MAX_TOTAL } else { TRUNCATED_LENGTH }).collect();
         written += text.chars().count();
-        if let Some(value) = value(&text) {
+        if let Some(value) = header_value(&text) {
             headers.append(WARNING, value);
         }
     }
@@ -58,7 +59,7 @@ pub(crate) fn append(headers: &mut HeaderMap, texts: &[String]) {
 pub(crate) fn prepend(headers: &mut HeaderMap, text: &str) {
     let rest: Vec<HeaderValue> = headers.get_all(WARNING).iter().cloned().collect();
     headers.remove(WARNING);
-    for value in value(text).into_iter().chain(rest) {
+    for value in header_value(text).into_iter().chain(rest) {
         headers.append(WARNING, value);
     }
 }

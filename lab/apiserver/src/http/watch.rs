@@ -80,10 +80,10 @@ pub(crate) fn watch(
         view,
         headers_sent: false,
         watch: None,
-        ready: VecDeque::new(),
+        ready_chunks: VecDeque::new(),
         bookmarks: options.bookmarks,
         bookmark_at: Instant::now() + BOOKMARK_EVERY,
-        ends_at: Instant::now() + length(options.timeout_seconds),
+        ends_at: Instant::now() + watch_duration(options.timeout_seconds),
         closing,
         api,
     };
@@ -97,8 +97,8 @@ pub(crate) fn watch(
         },
     }
     let frames = stream::unfold(state, |mut state| async move {
-        let piece = state.next_piece().await?;
-        Some((Ok::<_, std::convert::Infallible>(piece), state))
+        let chunk = state.next_chunk().await?;
+        Some((Ok::<_, std::convert::Infallible>(chunk), state))
     });
     Ok(respond::text(StatusCode::OK, Format::Json.content_type(), Body::from_stream(frames)))
 }
@@ -115,7 +115,7 @@ fn start(options: &ListOptions) -> Result<Start, ApiError> {
     })
 }
 
-fn length(seconds: Option<i64>) -> Duration {
+fn watch_duration(seconds: Option<i64>) -> Duration {
     match seconds.and_then(|seconds| u64::try_from(seconds).ok()).filter(|seconds| *seconds > 0) {
         Some(seconds) => Duration::from_secs(seconds).min(MAX_DURATION),
         None => Duration::from_secs(MIN_DURATION_SECONDS + rand::random_range(0..MIN_DURATION_SECONDS)),
@@ -134,7 +134,7 @@ struct State {
     /// `None` once no more events will follow.
     watch: Option<Watch<LabIndex>>,
     /// The chunks that are ready to be sent.
-    ready: VecDeque<Bytes>,
+    ready_chunks: VecDeque<Bytes>,
     bookmarks: bool,
     bookmark_at: Instant,
     ends_at: Instant,
@@ -142,19 +142,19 @@ struct State {
 }
 
 impl State {
-    fn begin_with_objects(&mut self, end_mark: bool) {
+    fn begin_with_objects(&mut self, send_bookmark: bool) {
         let (objects, revision, watch) =
             self.api.store.list_and_watch(self.target.id, self.namespace.as_deref());
         self.watch = Some(watch);
         let mut buffer = BytesMut::new();
         for stored in &objects {
-            if self.selected(stored) {
-                self.frame(&mut buffer, "ADDED", stored);
+            if self.is_selected(stored) {
+                self.write_stored(&mut buffer, "ADDED", stored);
                 self.flush(&mut buffer, CHUNK_BYTES);
             }
         }
-        if end_mark {
-            self.bookmark(&mut buffer, revision, true);
+        if send_bookmark {
+            self.write_bookmark(&mut buffer, revision, true);
         }
         self.flush(&mut buffer, 0);
     }
@@ -162,22 +162,22 @@ impl State {
     fn end_with(&mut self, gone: &Gone) {
         let mut buffer = BytesMut::new();
         let status = status_value(&status::gone(gone.to_string()));
-        line(&mut buffer, "ERROR", &serde_json::to_vec(&status).unwrap_or_default());
+        write_line(&mut buffer, "ERROR", &serde_json::to_vec(&status).unwrap_or_default());
         self.flush(&mut buffer, 0);
         self.watch = None;
     }
 
-    fn flush(&mut self, buffer: &mut BytesMut, above: usize) {
-        if buffer.len() > above {
-            self.ready.push_back(buffer.split().freeze());
+    fn flush(&mut self, buffer: &mut BytesMut, threshold: usize) {
+        if buffer.len() > threshold {
+            self.ready_chunks.push_back(buffer.split().freeze());
         }
     }
 
     /// The next bytes to send; `None` ends the stream.
-    async fn next_piece(&mut self) -> Option<Bytes> {
+    async fn next_chunk(&mut self) -> Option<Bytes> {
         loop {
-            if let Some(piece) = self.ready.pop_front() {
-                return Some(piece);
+            if let Some(chunk) = self.ready_chunks.pop_front() {
+                return Some(chunk);
             }
             let mut watch = self.watch.take()?;
             let batch = tokio::select! {
@@ -190,19 +190,19 @@ impl State {
             let mut buffer = BytesMut::new();
             match batch {
                 Some(Ok(events)) => {
-                    let at_a_time = (COMPARISONS_PER_YIELD / self.selection.terms().max(1)).max(1);
+                    let events_per_yield = (COMPARISONS_PER_YIELD / self.selection.terms().max(1)).max(1);
                     for (at, event) in events.iter().enumerate() {
-                        if at > 0 && at % at_a_time == 0 {
+                        if at > 0 && at % events_per_yield == 0 {
                             tokio::task::yield_now().await;
                         }
-                        self.event(&mut buffer, event);
+                        self.write_event(&mut buffer, event);
                     }
                     self.watch = Some(watch);
                 }
                 Some(Err(gone)) => self.end_with(&gone),
                 None => {
                     let revision = watch.progress();
-                    self.bookmark(&mut buffer, revision, false);
+                    self.write_bookmark(&mut buffer, revision, false);
                     self.bookmark_at = Instant::now() + BOOKMARK_EVERY;
                     self.watch = Some(watch);
                 }
@@ -211,7 +211,7 @@ impl State {
         }
     }
 
-    fn selected(&self, stored: &Stored) -> bool {
+    fn is_selected(&self, stored: &Stored) -> bool {
         self.namespace.as_deref().is_none_or(|namespace| *namespace == *stored.namespace)
             && (self.selection.is_everything()
                 || self.selection.matches(self.api.registry.info(self.target.id), stored))
@@ -219,34 +219,36 @@ impl State {
 
     /// Writes an event. An object that starts to match the selectors is sent as `ADDED`, and an object that stops matching is sent as
     /// `DELETED`.
-    fn event(&mut self, buffer: &mut BytesMut, event: &Event) {
-        let before = event.previous.as_deref().is_some_and(|previous| self.selected(previous));
-        let after = event.ty != EventType::Deleted && self.selected(&event.object);
-        match (before, after) {
+    fn write_event(&mut self, buffer: &mut BytesMut, event: &Event) {
+        let matched_before = event.previous.as_deref().is_some_and(|previous| self.is_selected(previous));
+        let matches_now = event.ty != EventType::Deleted && self.is_selected(&event.object);
+        match (matched_before, matches_now) {
             (false, false) => {}
-            (false, true) => self.frame(buffer, "ADDED", &event.object),
-            (true, true) => self.frame(buffer, "MODIFIED", &event.object),
-            (true, false) if event.ty == EventType::Deleted => self.frame(buffer, "DELETED", &event.object),
+            (false, true) => self.write_stored(buffer, "ADDED", &event.object),
+            (true, true) => self.write_stored(buffer, "MODIFIED", &event.object),
+            (true, false) if event.ty == EventType::Deleted => {
+                self.write_stored(buffer, "DELETED", &event.object)
+            }
             (true, false) => {
                 let Some(previous) = &event.previous else { return };
                 let mut last = object::parse(&previous.body);
                 let version = Value::String(event.revision.to_string());
                 object::set_meta(&mut last, "resourceVersion", Some(version));
-                self.value(buffer, "DELETED", last);
+                self.write_value(buffer, "DELETED", last);
             }
         }
     }
 
-    fn frame(&mut self, buffer: &mut BytesMut, ty: &str, stored: &Stored) {
+    fn write_stored(&mut self, buffer: &mut BytesMut, ty: &str, stored: &Stored) {
         let decorates = self.api.registry.info(self.target.id).strategy.decorates();
         if self.view.rendering.shape == Shape::Object && self.view.is_verbatim() && !decorates {
-            line(buffer, ty, &stored.body);
+            write_line(buffer, ty, &stored.body);
         } else {
-            self.value(buffer, ty, object::parse(&stored.body));
+            self.write_value(buffer, ty, object::parse(&stored.body));
         }
     }
 
-    fn value(&mut self, buffer: &mut BytesMut, ty: &str, mut value: Value) {
+    fn write_value(&mut self, buffer: &mut BytesMut, ty: &str, mut value: Value) {
         let api = Arc::clone(&self.api);
         let info: &ResourceInfo = api.registry.info(self.target.id);
         info.strategy.on_read(&mut value);
@@ -260,22 +262,23 @@ impl State {
                 table::single(info, value, Timestamp::now(), include, headers, version)
             }
         };
-        line(buffer, ty, &serde_json::to_vec(&shaped).unwrap_or_default());
+        write_line(buffer, ty, &serde_json::to_vec(&shaped).unwrap_or_default());
     }
 
-    fn bookmark(&mut self, buffer: &mut BytesMut, revision: u64, end_of_initial: bool) {
+    fn write_bookmark(&mut self, buffer: &mut BytesMut, revision: u64, end_of_initial: bool) {
         let schema = self.api.registry.schema(self.target.id);
         let mut metadata = json!({ "resourceVersion": revision.to_string() });
         if end_of_initial {
             metadata["annotations"] = json!({ "k8s.io/initial-events-end": "true" });
         }
-        let mut mark = decode::with_type_meta(schema, schema.zero().as_object().cloned().unwrap_or_default());
-        mark["metadata"] = metadata;
-        self.value(buffer, "BOOKMARK", mark);
+        let mut bookmark_object =
+            decode::with_type_meta(schema, schema.zero().as_object().cloned().unwrap_or_default());
+        bookmark_object["metadata"] = metadata;
+        self.write_value(buffer, "BOOKMARK", bookmark_object);
     }
 }
 
-fn line(buffer: &mut BytesMut, ty: &str, object: &[u8]) {
+fn write_line(buffer: &mut BytesMut, ty: &str, object: &[u8]) {
     buffer.reserve(object.len() + 40);
     buffer.put_slice(b"{\"type\":\"");
     buffer.put_slice(ty.as_bytes());

@@ -25,21 +25,23 @@ pub(crate) fn of(api: &Api, parts: &Parts, body: &Bytes) -> usize {
             .store
             .read(|view| view.get(id, &target.namespace, &target.name).map_or(0, |stored| stored.body.len()));
         // The `copy` operations of a JSON patch can make the result larger than the object and the patch together.
-        let copies = matches!(body::patch_kind(&parts.headers), Ok(PatchKind::Change(PatchForm::Json)));
-        let factor = if copies && parts.method == Method::PATCH { JSON_PATCH_GROWTH } else { 1 };
+        let is_json_patch =
+            matches!(body::patch_kind(&parts.headers), Ok(PatchKind::Change(PatchForm::Json)));
+        let factor = if is_json_patch && parts.method == Method::PATCH { JSON_PATCH_GROWTH } else { 1 };
         return body.len() * factor + if parts.method == Method::GET { stored / 4 } else { stored };
     }
     let stats = api.store.read(|view| view.stats(id));
     let query = parts.uri.query().unwrap_or_default();
     // Each object is compared with each selector term, and a term has about 16 bytes.
-    let compared = if query.len() > LONG_QUERY { stats.objects * query.len() / 16 } else { 0 };
-    let in_one_piece = parts.method == Method::DELETE || reads_objects(query) || is_sent_whole(parts, query);
+    let selector_cost = if query.len() > LONG_QUERY { stats.objects * query.len() / 16 } else { 0 };
+    let loads_all_bodies =
+        parts.method == Method::DELETE || reads_objects(query) || is_unstreamed(parts, query);
     let scan_cost = match parts.method {
         Method::GET if may_request_old_revision(query) => stats.objects * REVISION_COST,
         Method::GET => stats.objects * SCAN_COST,
         _ => 0,
     };
-    body.len() + compared + scan_cost + if in_one_piece { stats.object_bytes } else { 0 }
+    body.len() + selector_cost + scan_cost + if loads_all_bodies { stats.object_bytes } else { 0 }
 }
 
 /// A query longer than this many bytes may contain an expensive selector.
@@ -62,7 +64,7 @@ fn may_request_old_revision(query: &str) -> bool {
 }
 
 /// Whether the list is built in one piece, as is the case for YAML and for pretty-printed JSON. Other lists are streamed.
-fn is_sent_whole(parts: &Parts, query: &str) -> bool {
+fn is_unstreamed(parts: &Parts, query: &str) -> bool {
     let query = Query::parse(query);
     let rendering = negotiate(
         header(&parts.headers, ACCEPT),
@@ -96,21 +98,21 @@ mod tests {
         of(&api, &parts, &Bytes::from(vec![b' '; body]))
     }
 
-    const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+    const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
     const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 
     #[rstest]
-    #[case::a_body("POST", MAPS, 100_000, true)]
-    #[case::a_small_body("POST", MAPS, 1000, false)]
+    #[case::a_body("POST", CONFIG_MAPS, 100_000, true)]
+    #[case::a_small_body("POST", CONFIG_MAPS, 1000, false)]
     #[case::a_review("POST", REVIEWS, 100_000, true)]
     #[case::options_of_a_delete("DELETE", "/api/v1/namespaces/default/configmaps/c1", 100_000, true)]
     #[case::an_eviction("POST", "/api/v1/namespaces/default/pods/p/eviction", 100_000, true)]
     #[case::unserved_resource("POST", "/apis/example.com/v1/things", 100_000, true)]
-    #[case::a_list("GET", MAPS, 0, false)]
+    #[case::a_list("GET", CONFIG_MAPS, 0, false)]
     #[case::by_name("GET", "/api/v1/namespaces/default/configmaps?fieldSelector=metadata.name=c1", 0, false)]
     #[case::by_another_field("GET", "/api/v1/namespaces/default/configmaps?fieldSelector=a=b", 0, true)]
     #[case::old_revision("GET", "/api/v1/namespaces/default/configmaps?resourceVersion=2&limit=5", 0, true)]
-    #[case::all_are_deleted("DELETE", MAPS, 0, true)]
+    #[case::all_are_deleted("DELETE", CONFIG_MAPS, 0, true)]
     fn requests_are_classified_as_heavy_or_light(
         #[case] method: &str,
         #[case] path: &str,

@@ -22,7 +22,7 @@ pub(super) struct Content {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Condition {
     kind: &'static str,
-    holds: bool,
+    is_true: bool,
     reason: &'static str,
     message: String,
 }
@@ -37,9 +37,9 @@ impl Content {
 
     /// Returns all conditions. Discovery cannot fail here, because the server knows its own kinds.
     pub(super) fn conditions(&self) -> [Condition; 5] {
-        let condition = |kind, holds, reason, message: &str| Condition {
+        let condition = |kind, is_true, reason, message: &str| Condition {
             kind,
-            holds,
+            is_true,
             reason,
             message: message.to_owned(),
         };
@@ -56,49 +56,50 @@ impl Content {
                 "ParsedGroupVersions",
                 "All legacy kube types successfully parsed",
             ),
-            self.deletion(),
-            self.content(),
-            self.held(),
+            self.deletion_failure(),
+            self.content_remaining(),
+            self.finalizers_remaining(),
         ]
     }
 
-    fn deletion(&self) -> Condition {
+    fn deletion_failure(&self) -> Condition {
         let kind = "NamespaceDeletionContentFailure";
         if self.failures.is_empty() {
             let message = "All content successfully deleted, may be waiting on finalization".to_owned();
-            return Condition { kind, holds: false, reason: "ContentDeleted", message };
+            return Condition { kind, is_true: false, reason: "ContentDeleted", message };
         }
         let (count, listed) = (self.failures.len(), self.failures.join(", "));
         let message = format!("Failed to delete all resource types, {count} remaining: {listed}");
-        Condition { kind, holds: true, reason: "ContentDeletionFailed", message }
+        Condition { kind, is_true: true, reason: "ContentDeletionFailed", message }
     }
 
-    fn content(&self) -> Condition {
+    fn content_remaining(&self) -> Condition {
         let kind = "NamespaceContentRemaining";
         if self.remaining.is_empty() {
             let message = "All content successfully removed".to_owned();
-            return Condition { kind, holds: false, reason: "ContentRemoved", message };
+            return Condition { kind, is_true: false, reason: "ContentRemoved", message };
         }
         let listed =
             self.remaining.iter().map(|(kind, count)| format!("{kind} has {count} resource instances"));
-        let message = format!("Some resources are remaining: {}", sorted(listed));
-        Condition { kind, holds: true, reason: "SomeResourcesRemain", message }
+        let message = format!("Some resources are remaining: {}", join_sorted(listed));
+        Condition { kind, is_true: true, reason: "SomeResourcesRemain", message }
     }
 
-    fn held(&self) -> Condition {
+    fn finalizers_remaining(&self) -> Condition {
         let kind = "NamespaceFinalizersRemaining";
         if self.finalizers.is_empty() {
             let message = "All content-preserving finalizers finished".to_owned();
-            return Condition { kind, holds: false, reason: "ContentHasNoFinalizers", message };
+            return Condition { kind, is_true: false, reason: "ContentHasNoFinalizers", message };
         }
         let listed =
             self.finalizers.iter().map(|(name, count)| format!("{name} in {count} resource instances"));
-        let message = format!("Some content in the namespace has finalizers remaining: {}", sorted(listed));
-        Condition { kind, holds: true, reason: "SomeFinalizersRemain", message }
+        let message =
+            format!("Some content in the namespace has finalizers remaining: {}", join_sorted(listed));
+        Condition { kind, is_true: true, reason: "SomeFinalizersRemain", message }
     }
 }
 
-fn sorted(texts: impl Iterator<Item = String>) -> String {
+fn join_sorted(texts: impl Iterator<Item = String>) -> String {
     let mut texts: Vec<String> = texts.collect();
     texts.sort();
     texts.join(", ")
@@ -107,18 +108,18 @@ fn sorted(texts: impl Iterator<Item = String>) -> String {
 impl Condition {
     /// Adds or updates the condition in `list`. Its transition time changes only with its status.
     pub(super) fn put(self, list: &mut Vec<Value>, now: Timestamp) {
-        let status = if self.holds { "True" } else { "False" };
-        let known = list.iter_mut().find(|known| known["type"] == self.kind);
-        let since = match &known {
-            Some(known) if known["status"] == status => known["lastTransitionTime"].clone(),
+        let status = if self.is_true { "True" } else { "False" };
+        let existing = list.iter_mut().find(|existing| existing["type"] == self.kind);
+        let since = match &existing {
+            Some(existing) if existing["status"] == status => existing["lastTransitionTime"].clone(),
             _ => json!(time_text(now)),
         };
         let condition = json!({
             "type": self.kind, "status": status, "reason": self.reason, "message": self.message,
             "lastTransitionTime": since,
         });
-        match known {
-            Some(known) => *known = condition,
+        match existing {
+            Some(existing) => *existing = condition,
             None => list.push(condition),
         }
     }
@@ -128,7 +129,7 @@ impl Condition {
 mod tests {
     use super::*;
 
-    fn shown(content: &Content) -> Vec<(String, String, String)> {
+    fn condition_texts(content: &Content) -> Vec<(String, String, String)> {
         let mut list = Vec::new();
         for condition in content.conditions() {
             condition.put(&mut list, Timestamp::UNIX_EPOCH);
@@ -144,7 +145,7 @@ mod tests {
     #[test]
     fn an_empty_namespace_has_only_false_conditions() {
         assert_eq!(
-            shown(&Content::default()),
+            condition_texts(&Content::default()),
             [
                 expected_condition("False", "ResourcesDiscovered", "All resources successfully discovered"),
                 expected_condition(
@@ -178,7 +179,7 @@ mod tests {
         content
             .count_finalizers(&json!({"metadata": {"finalizers": ["example.com/hold", "a.example.com/b"]}}));
         assert_eq!(
-            shown(&content)[2..],
+            condition_texts(&content)[2..],
             [
                 expected_condition(
                     "True",
@@ -204,12 +205,12 @@ mod tests {
     fn the_transition_time_changes_only_with_the_status() {
         let later = Timestamp::from_second(60).unwrap();
         let mut list = Vec::new();
-        let one = Content { remaining: vec![("pods.".to_owned(), 2)], ..Content::default() };
-        one.content().put(&mut list, Timestamp::UNIX_EPOCH);
-        let less = Content { remaining: vec![("pods.".to_owned(), 1)], ..Content::default() };
-        less.content().put(&mut list, later);
+        let two_pods = Content { remaining: vec![("pods.".to_owned(), 2)], ..Content::default() };
+        two_pods.content_remaining().put(&mut list, Timestamp::UNIX_EPOCH);
+        let one_pod = Content { remaining: vec![("pods.".to_owned(), 1)], ..Content::default() };
+        one_pod.content_remaining().put(&mut list, later);
         assert_eq!(list[0]["lastTransitionTime"], json!("1970-01-01T00:00:00Z"));
-        Content::default().content().put(&mut list, later);
+        Content::default().content_remaining().put(&mut list, later);
         assert_eq!((list.len(), &list[0]["lastTransitionTime"]), (1, &json!("1970-01-01T00:01:00Z")));
     }
 }

@@ -34,27 +34,27 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
     let Some(id) = api.registry.id("", "namespaces") else { return };
     let mut namespaces = ListWatch::new(&api.store, id, |_: &View<'_, LabIndex>| ());
     loop {
-        let waiting = deleted_namespaces(&api, id);
-        let mut left = false;
-        for name in &waiting {
-            left |= !empty(&api, id, name);
+        let terminating = terminating_namespaces(&api, id);
+        let mut needs_recheck = false;
+        for name in &terminating {
+            needs_recheck |= !delete_content(&api, id, name);
         }
         tokio::select! {
             () = closing.cancelled() => return,
             _ = namespaces.next() => {}
-            () = tokio::time::sleep(RECHECK_DELAY), if left => {}
+            () = tokio::time::sleep(RECHECK_DELAY), if needs_recheck => {}
         }
     }
 }
 
-fn deleted_namespaces(api: &Api, id: ResourceId) -> Vec<String> {
+fn terminating_namespaces(api: &Api, id: ResourceId) -> Vec<String> {
     let all = api.store.read(|view| view.list(id, None, None).cloned().collect::<Vec<_>>());
     let marked = all.iter().filter(|stored| is_deleting(&object::parse(&stored.body)));
     marked.map(|stored| stored.name.to_string()).collect()
 }
 
 /// Deletes the content of a namespace, reports the progress, and finalizes the namespace if it is empty. Returns `true` when done.
-fn empty(api: &Api, id: ResourceId, name: &str) -> bool {
+fn delete_content(api: &Api, id: ResourceId, name: &str) -> bool {
     let options = DeleteOptions { propagation: Some(Propagation::Background), ..DeleteOptions::default() };
     let kinds = || api.registry.ids().filter(|(_, info)| info.namespaced());
     let mut content = Content::default();

@@ -43,7 +43,7 @@ pub(super) fn list_id(kind: &'static KindSchema) -> String {
 pub(super) fn all(dialect: Dialect) -> Map<String, Value> {
     let mut all = schema::definitions();
     for definition in all.values_mut() {
-        rewrite(definition, dialect);
+        rewrite_references(definition, dialect);
     }
     for kind in schema::kinds() {
         if has_list(kind) {
@@ -60,7 +60,7 @@ pub(super) fn all(dialect: Dialect) -> Map<String, Value> {
     all.insert("io.k8s.apimachinery.pkg.apis.meta.v1.Patch".to_owned(), patch);
     let mut seen = BTreeSet::new();
     for kind in schema::kinds() {
-        mark(kind.root(), &mut all, &mut seen, dialect);
+        add_extensions(kind.root(), &mut all, &mut seen, dialect);
     }
     all
 }
@@ -95,7 +95,7 @@ pub(super) fn group_version_kind(kind: &KindSchema, name: &str) -> Value {
 
 /// Rewrites references to point into the document. OpenAPI 3.0 allows no siblings of `$ref`, so a reference that has sibling fields
 /// is wrapped in `allOf`.
-fn rewrite(value: &mut Value, dialect: Dialect) {
+fn rewrite_references(value: &mut Value, dialect: Dialect) {
     match value {
         Value::Object(map) => {
             if let Some(id) = map.get("$ref").and_then(Value::as_str).and_then(|r| r.rsplit('/').next()) {
@@ -108,9 +108,9 @@ fn rewrite(value: &mut Value, dialect: Dialect) {
                 }
                 return;
             }
-            map.values_mut().for_each(|value| rewrite(value, dialect));
+            map.values_mut().for_each(|value| rewrite_references(value, dialect));
         }
-        Value::Array(items) => items.iter_mut().for_each(|value| rewrite(value, dialect)),
+        Value::Array(items) => items.iter_mut().for_each(|value| rewrite_references(value, dialect)),
         _ => {}
     }
 }
@@ -140,7 +140,7 @@ fn list_schema(kind: &'static KindSchema, dialect: Dialect) -> Value {
 }
 
 /// Adds the `x-kubernetes-*` extensions to a struct and to all structs nested in it.
-fn mark(
+fn add_extensions(
     strukt: &'static StructType,
     all: &mut Map<String, Value>,
     seen: &mut BTreeSet<&'static str>,
@@ -155,27 +155,27 @@ fn mark(
         }
         for field in &strukt.fields {
             if let Some(property) = definition["properties"].get_mut(field.name) {
-                mark_field(field, property, dialect);
+                add_field_extensions(field, property, dialect);
             }
         }
     }
     for field in &strukt.fields {
-        if let Some(inner) = innermost(&field.ty) {
-            mark(inner, all, seen, dialect);
+        if let Some(inner) = innermost_struct(&field.ty) {
+            add_extensions(inner, all, seen, dialect);
         }
     }
 }
 
-fn innermost(ty: &'static Type) -> Option<&'static StructType> {
+fn innermost_struct(ty: &'static Type) -> Option<&'static StructType> {
     match ty {
         Type::Struct(_) => ty.as_struct(),
-        Type::List(list) => innermost(&list.item),
-        Type::Map(map) => innermost(&map.value),
+        Type::List(list) => innermost_struct(&list.item),
+        Type::Map(map) => innermost_struct(&map.value),
         Type::Scalar(..) => None,
     }
 }
 
-fn mark_field(field: &Field, property: &mut Value, dialect: Dialect) {
+fn add_field_extensions(field: &Field, property: &mut Value, dialect: Dialect) {
     match &field.ty {
         Type::List(list) => {
             let kind = match &list.kind {

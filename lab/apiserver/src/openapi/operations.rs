@@ -19,13 +19,16 @@ pub(super) fn paths(group: &str, entries: &[ResourceInfo], dialect: Dialect) -> 
         let namespaced = info.scope == Scope::Namespaced;
         let mut base = format!("{root}/{resource}");
         if namespaced {
-            paths.insert(base, item(kind, kind, &[Verb::List], &COLLECTION, &[], dialect));
+            paths.insert(base, path_item(kind, kind, &[Verb::List], &COLLECTION, &[], dialect));
             base = format!("{root}/namespaces/{{namespace}}/{resource}");
         }
-        let place: &[&str] = if namespaced { &["namespace"] } else { &[] };
-        let named: &[&str] = if namespaced { &["name", "namespace"] } else { &["name"] };
-        paths.insert(base.clone(), item(kind, kind, info.verbs, &COLLECTION, place, dialect));
-        paths.insert(format!("{base}/{{name}}"), item(kind, kind, info.verbs, &OBJECT, named, dialect));
+        let path_params: &[&str] = if namespaced { &["namespace"] } else { &[] };
+        let object_params: &[&str] = if namespaced { &["name", "namespace"] } else { &["name"] };
+        paths.insert(base.clone(), path_item(kind, kind, info.verbs, &COLLECTION, path_params, dialect));
+        paths.insert(
+            format!("{base}/{{name}}"),
+            path_item(kind, kind, info.verbs, &OBJECT, object_params, dialect),
+        );
         for sub in info.subresources {
             let body = match sub.kind {
                 None => Some(kind),
@@ -33,7 +36,7 @@ pub(super) fn paths(group: &str, entries: &[ResourceInfo], dialect: Dialect) -> 
             };
             if let Some(body) = body {
                 let path = format!("{base}/{{name}}/{}", sub.name);
-                paths.insert(path, item(kind, body, sub.verbs, &SUBRESOURCE, named, dialect));
+                paths.insert(path, path_item(kind, body, sub.verbs, &SUBRESOURCE, object_params, dialect));
             }
         }
     }
@@ -63,15 +66,15 @@ const SUBRESOURCE: [Method; 4] = [
 
 /// Returns the operations that `verbs` allow on one path. `body` is the kind of the request and response bodies, which differs
 /// from `kind` for some subresources.
-fn item(
+fn path_item(
     kind: &'static KindSchema,
     body: &'static KindSchema,
     verbs: &[Verb],
     methods: &[Method],
-    place: &[&str],
+    path_params: &[&str],
     dialect: Dialect,
 ) -> Value {
-    let mut out = json!({"parameters": path_parameters(place, dialect)});
+    let mut out = json!({"parameters": path_parameters(path_params, dialect)});
     for (verb, method, action) in methods.iter().filter(|(verb, ..)| verbs.contains(verb)) {
         out[*method] = operation(kind, body, *verb, action, dialect);
     }
@@ -121,16 +124,16 @@ fn operation(
     action: &str,
     dialect: Dialect,
 ) -> Value {
-    let (own, list) = (body_kind.root().id, list_id(kind));
-    let (parameters, body, answer): (&[Parameter], Option<&str>, &str) = match verb {
+    let (body_id, list) = (body_kind.root().id, list_id(kind));
+    let (parameters, body, response): (&[Parameter], Option<&str>, &str) = match verb {
         Verb::List | Verb::Watch => (&LIST, None, &list),
-        Verb::Create | Verb::Update => (&CREATE, Some(own), own),
-        Verb::Patch => (&PATCH, Some(PATCH_ID), own),
+        Verb::Create | Verb::Update => (&CREATE, Some(body_id), body_id),
+        Verb::Patch => (&PATCH, Some(PATCH_ID), body_id),
         Verb::Delete => (&DELETE, Some(DELETE_OPTIONS), STATUS_ID),
         Verb::DeleteCollection => (&LIST, Some(DELETE_OPTIONS), STATUS_ID),
-        Verb::Get => (&[], None, own),
+        Verb::Get => (&[], None, body_id),
     };
-    let mut listed: Vec<Value> = parameters.iter().map(|p| query(p, dialect)).collect();
+    let mut all_parameters: Vec<Value> = parameters.iter().map(|p| query_parameter(p, dialect)).collect();
     let media = if action == "patch" {
         [
             "application/json-patch+json",
@@ -151,13 +154,13 @@ fn operation(
     match dialect {
         Dialect::V2 => {
             if let Some(id) = body {
-                listed.push(
+                all_parameters.push(
                     json!({"name": "body", "in": "body", "required": true, "schema": dialect.reference(id)}),
                 );
                 out["consumes"] = json!(media);
             }
             out["produces"] = json!(["application/json", "application/yaml"]);
-            out["responses"] = json!({"200": {"description": "OK", "schema": dialect.reference(answer)}});
+            out["responses"] = json!({"200": {"description": "OK", "schema": dialect.reference(response)}});
         }
         Dialect::V3 => {
             if let Some(id) = body {
@@ -167,14 +170,14 @@ fn operation(
                     .collect();
                 out["requestBody"] = json!({"content": content});
             }
-            let answer = json!({"schema": dialect.reference(answer)});
+            let response = json!({"schema": dialect.reference(response)});
             out["responses"] = json!({"200": {
-                "description": "OK", "content": {"application/json": answer, "application/yaml": answer}
+                "description": "OK", "content": {"application/json": response, "application/yaml": response}
             }});
         }
     }
-    if !listed.is_empty() {
-        out["parameters"] = listed.into();
+    if !all_parameters.is_empty() {
+        out["parameters"] = all_parameters.into();
     }
     out
 }
@@ -184,7 +187,7 @@ fn tag(kind: &KindSchema) -> String {
     format!("{}_{}", if group.is_empty() { "core" } else { group }, kind.version)
 }
 
-fn query((name, ty, description): &Parameter, dialect: Dialect) -> Value {
+fn query_parameter((name, ty, description): &Parameter, dialect: Dialect) -> Value {
     match dialect {
         Dialect::V2 => {
             json!({"name": name, "in": "query", "description": description, "type": ty, "uniqueItems": true})
@@ -207,5 +210,5 @@ fn path_parameters(names: &[&str], dialect: Dialect) -> Value {
             }),
         }
     });
-    all.chain([query(&("pretty", "string", "Indent the response."), dialect)]).collect()
+    all.chain([query_parameter(&("pretty", "string", "Indent the response."), dialect)]).collect()
 }

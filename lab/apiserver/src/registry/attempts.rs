@@ -29,18 +29,18 @@ enum Scope {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfRange {
+struct RangeLabels {
     cidr: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfAddress {
+struct AddressLabels {
     cidr: String,
     scope: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfPort {
+struct PortLabels {
     scope: &'static str,
 }
 
@@ -55,11 +55,11 @@ impl Scope {
 
 /// The allocation metrics.
 pub(crate) struct Attempts {
-    addresses: Family<OfAddress, Counter>,
-    address_failures: Family<OfAddress, Counter>,
-    durations: Family<OfRange, Histogram>,
-    ports: Family<OfPort, Counter>,
-    port_failures: Family<OfPort, Counter>,
+    addresses: Family<AddressLabels, Counter>,
+    address_failures: Family<AddressLabels, Counter>,
+    durations: Family<RangeLabels, Histogram>,
+    ports: Family<PortLabels, Counter>,
+    port_failures: Family<PortLabels, Counter>,
 }
 
 impl fmt::Debug for Attempts {
@@ -90,10 +90,10 @@ pub(crate) struct ExplicitValues {
 impl ExplicitValues {
     /// Returns the values that `new` requests and `old` does not have.
     pub(crate) fn of(new: &Service, old: Option<&Service>) -> Self {
-        let had = old.map(Self::all).unwrap_or_default();
+        let previous = old.map(Self::all).unwrap_or_default();
         let mut explicit = Self::all(new);
-        explicit.addresses.retain(|address| !had.addresses.contains(address));
-        explicit.ports.retain(|port| !had.ports.contains(port));
+        explicit.addresses.retain(|address| !previous.addresses.contains(address));
+        explicit.ports.retain(|port| !previous.ports.contains(port));
         explicit
     }
 
@@ -188,17 +188,17 @@ impl Attempts {
             let Some(range) = range_of(ledger, *address) else { continue };
             let scope = if explicit.addresses.contains(address) { Scope::Static } else { Scope::Dynamic };
             let cidr = range.to_string();
-            self.durations.get_or_create(&OfRange { cidr: cidr.clone() }).observe(took.as_secs_f64());
-            self.addresses.get_or_create(&OfAddress { cidr, scope: scope.name() }).inc();
+            self.durations.get_or_create(&RangeLabels { cidr: cidr.clone() }).observe(took.as_secs_f64());
+            self.addresses.get_or_create(&AddressLabels { cidr, scope: scope.name() }).inc();
         }
         for claim in &plan.take_ports {
             // A port that the Service already has and now uses for another protocol is not a new allocation.
             if ledger.ports.holders(claim.port).iter().any(|holder| holder.owner == plan.service) {
                 continue;
             }
-            let named = explicit.ports.contains(&i32::from(claim.port));
-            let scope = if named { Scope::Static } else { Scope::Dynamic };
-            self.ports.get_or_create(&OfPort { scope: scope.name() }).inc();
+            let is_requested = explicit.ports.contains(&i32::from(claim.port));
+            let scope = if is_requested { Scope::Static } else { Scope::Dynamic };
+            self.ports.get_or_create(&PortLabels { scope: scope.name() }).inc();
         }
     }
 
@@ -210,17 +210,17 @@ impl Attempts {
         exhausted: Option<Exhausted>,
     ) {
         let address = |range: &ServicePrefix, scope: Scope| {
-            let labels = OfAddress { cidr: range.to_string(), scope: scope.name() };
+            let labels = AddressLabels { cidr: range.to_string(), scope: scope.name() };
             self.address_failures.get_or_create(&labels).inc();
         };
         let port = |scope: Scope| {
-            self.port_failures.get_or_create(&OfPort { scope: scope.name() }).inc();
+            self.port_failures.get_or_create(&PortLabels { scope: scope.name() }).inc();
         };
         match exhausted {
             Some(Exhausted::Address(family)) => {
                 let ready = ledger.addresses.usage().filter(|range| range.ready);
-                let own = ready.filter(|range| range.prefix.family() == family);
-                own.for_each(|range| address(&range.prefix, Scope::Dynamic));
+                let same_family = ready.filter(|range| range.prefix.family() == family);
+                same_family.for_each(|range| address(&range.prefix, Scope::Dynamic));
             }
             Some(Exhausted::Port) => port(Scope::Dynamic),
             None => {
@@ -284,7 +284,7 @@ mod tests {
         lab.create("", "services", object).is_ok()
     }
 
-    fn counted(lab: &Lab) -> Vec<String> {
+    fn counter_lines(lab: &Lab) -> Vec<String> {
         let text = crate::metrics::render(&lab.store).unwrap();
         let lines = text.lines().filter(|line| line.contains("_allocation_") && !line.starts_with('#'));
         let mut lines: Vec<String> =
@@ -308,7 +308,7 @@ mod tests {
         let range = "kube_apiserver_clusterip_allocator_allocation";
         let port = "kube_apiserver_nodeport_allocator_allocation";
         assert_eq!(
-            counted(&lab),
+            counter_lines(&lab),
             [
                 format!("{range}_errors_total{{cidr=\"10.96.0.0/29\",scope=\"static\"}} 1"),
                 format!("{range}_total{{cidr=\"10.96.0.0/29\",scope=\"dynamic\"}} 1"),
@@ -324,11 +324,11 @@ mod tests {
     #[test]
     fn a_full_range_counts_as_a_dynamic_allocation_error() {
         let lab = lab(&["10.96.0.0/30"]);
-        let given =
+        let created =
             (0..9).take_while(|at| create(&lab, &format!("s{at}"), &json!({"ports": [{"port": 80}]})));
-        assert!(given.count() < 3);
+        assert!(created.count() < 3);
         let errors = "kube_apiserver_clusterip_allocator_allocation_errors_total";
         let full = format!("{errors}{{cidr=\"10.96.0.0/30\",scope=\"dynamic\"}} 1");
-        assert!(counted(&lab).contains(&full), "{:?}", counted(&lab));
+        assert!(counter_lines(&lab).contains(&full), "{:?}", counter_lines(&lab));
     }
 }

@@ -127,10 +127,11 @@ impl CustomResources {
         }
         for new in definitions.into_values().filter_map(|stored| Assignment::new(stored, Spec::of(stored)?)) {
             let free = || self.reserved().filter(|id| !tables.contains_key(&id.0));
-            let sample = |id: &ResourceId| view.list(*id, None, None).next();
-            let own = free()
-                .find(|id| sample(id).is_some_and(|stored| new.spec.defines(&object::parse(&stored.body))));
-            let table = own.or_else(|| free().find(|id| sample(id).is_none()));
+            let first_object = |id: &ResourceId| view.list(*id, None, None).next();
+            let previous_table = free().find(|id| {
+                first_object(id).is_some_and(|stored| new.spec.defines(&object::parse(&stored.body)))
+            });
+            let table = previous_table.or_else(|| free().find(|id| first_object(id).is_none()));
             tables.extend(table.map(|id| (id.0, new)));
         }
     }
@@ -207,10 +208,10 @@ impl Spec {
         let fields: Vec<_> =
             version.fields.iter().map(|(name, is_object)| (name.as_str(), *is_object)).collect();
         // LoadBalancerPool is served through its definition, but its schema is built in.
-        let own = schema::find(&self.group, &version.name, &self.names.kind)
+        let built_in = schema::find(&self.group, &version.name, &self.names.kind)
             .filter(|_| self.group == service_api::crds::GROUP);
-        let schema =
-            own.unwrap_or_else(|| schema::untyped(&self.group, &version.name, &self.names.kind, &fields));
+        let schema = built_in
+            .unwrap_or_else(|| schema::untyped(&self.group, &version.name, &self.names.kind, &fields));
         let generic = Generic {
             namespaced: self.scope == "Namespaced",
             has_status: version.subresources.get("status").is_some(),

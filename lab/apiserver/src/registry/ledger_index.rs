@@ -122,17 +122,17 @@ impl ServiceIndex {
     fn apply(&mut self, change: &ObjectChange<'_>) {
         let resource = Some(change.resource);
         if resource == self.addresses {
-            self.follow_address(change);
+            self.apply_ip_address(change);
         } else if resource == self.services {
-            self.follow_service(change);
+            self.apply_service(change);
         } else if resource == self.ranges {
-            self.follow_range(change);
+            self.apply_service_cidr(change);
         } else if resource == self.ports {
-            self.follow_port(change);
+            self.apply_node_port(change);
         } else if resource == self.port_ranges {
-            self.follow_port_range(change);
+            self.apply_node_port_range(change);
         } else if resource == self.pools {
-            self.follow_pool(change);
+            self.apply_service_pool(change);
         }
     }
 
@@ -151,7 +151,7 @@ impl ServiceIndex {
         !self.is_left_to_controller(object)
     }
 
-    fn follow_address(&mut self, change: &ObjectChange<'_>) {
+    fn apply_ip_address(&mut self, change: &ObjectChange<'_>) {
         if let Some(new) = change.new.filter(|new| self.blocks_requests(new)) {
             self.live.set_address(new["metadata"]["name"].as_str().unwrap_or_default(), now());
         } else if let Some(old) = change.old {
@@ -160,10 +160,10 @@ impl ServiceIndex {
     }
 
     /// Updates the ledger with a Service's addresses.
-    fn follow_addresses(&mut self, change: &ObjectChange<'_>) {
-        let before = change.old.map(|old| Addressed::read(&old.body)).unwrap_or_default();
+    fn apply_cluster_ips(&mut self, change: &ObjectChange<'_>) {
+        let before = change.old.map(|old| AddressFields::read(&old.body)).unwrap_or_default();
         let after =
-            change.new.and_then(|new| Addressed::deserialize(new).ok()).unwrap_or_default().addresses();
+            change.new.and_then(|new| AddressFields::deserialize(new).ok()).unwrap_or_default().addresses();
         let before = before.addresses();
         if before == after {
             return;
@@ -179,8 +179,8 @@ impl ServiceIndex {
         self.live.move_addresses(&key, &before, &after, now());
     }
 
-    fn follow_service(&mut self, change: &ObjectChange<'_>) {
-        self.follow_addresses(change);
+    fn apply_service(&mut self, change: &ObjectChange<'_>) {
+        self.apply_cluster_ips(change);
         let old = change
             .old
             .filter(|old| may_hold_ports(&old.body))
@@ -191,7 +191,7 @@ impl ServiceIndex {
         }
     }
 
-    fn follow_range(&mut self, change: &ObjectChange<'_>) {
+    fn apply_service_cidr(&mut self, change: &ObjectChange<'_>) {
         if is_default_range(change) {
             self.difference = change.new.and_then(difference);
         }
@@ -207,7 +207,7 @@ impl ServiceIndex {
         }
     }
 
-    fn follow_port(&mut self, change: &ObjectChange<'_>) {
+    fn apply_node_port(&mut self, change: &ObjectChange<'_>) {
         if change.new.is_some_and(|new| self.blocks_requests(new)) {
             if let Some(port) = read::<crds::NodePort>(change) {
                 self.live.set_port(&port, now());
@@ -217,7 +217,7 @@ impl ServiceIndex {
         }
     }
 
-    fn follow_port_range(&mut self, change: &ObjectChange<'_>) {
+    fn apply_node_port_range(&mut self, change: &ObjectChange<'_>) {
         if is_default_range(change) {
             self.port_difference = change.new.and_then(difference);
         }
@@ -233,7 +233,7 @@ impl ServiceIndex {
         }
     }
 
-    fn follow_pool(&mut self, change: &ObjectChange<'_>) {
+    fn apply_service_pool(&mut self, change: &ObjectChange<'_>) {
         let faults = match (read::<crds::ServicePool>(change), change.old) {
             (Some(pool), _) => self.live.set_pool(&pool),
             (None, Some(old)) if change.new.is_none() => self.live.remove_pool(&old.name),
@@ -280,13 +280,13 @@ fn difference(range: &Value) -> Option<String> {
 /// The fields of a Service that determine its addresses.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Addressed {
-    spec: AddressedSpec,
+struct AddressFields {
+    spec: SpecAddressFields,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct AddressedSpec {
+struct SpecAddressFields {
     #[serde(rename = "type")]
     kind: Option<String>,
     #[serde(rename = "clusterIP")]
@@ -295,14 +295,14 @@ struct AddressedSpec {
     cluster_ips: Option<Vec<String>>,
 }
 
-impl Addressed {
+impl AddressFields {
     fn read(body: &[u8]) -> Self {
         serde_json::from_slice(body).unwrap_or_default()
     }
 
     /// Returns the cluster IPs. Headless and ExternalName Services have none.
     fn addresses(&self) -> SmallVec<[IpAddr; 2]> {
-        let AddressedSpec { kind, cluster_ip, cluster_ips } = &self.spec;
+        let SpecAddressFields { kind, cluster_ip, cluster_ips } = &self.spec;
         if kind.as_deref() == Some("ExternalName") {
             return SmallVec::new();
         }

@@ -82,16 +82,17 @@ impl Lab {
     ) -> Result<Value, ApiError> {
         let id = self.registry.id(group, resource).unwrap();
         let info = self.registry.info(id);
-        let rules = &info.strategy;
+        let kind_strategy = &info.strategy;
         object["apiVersion"] = json!(info.api_version());
         object["kind"] = json!(info.kind);
         object["metadata"]["uid"] = json!(uuid::Uuid::new_v4().to_string());
         object["metadata"]["creationTimestamp"] = json!("1970-01-01T00:00:00Z");
-        rules.default(&mut object);
+        kind_strategy.default(&mut object);
         let ctx = self.context(dry_run);
         let work = |tx: &mut super::Tx<'_>| {
-            let Findings { faults, .. } = rules.allocate_create(&mut object, Subresource::None, tx, &ctx)?;
-            rules.begin_create(&mut object, tx, &ctx)?;
+            let Findings { faults, .. } =
+                kind_strategy.allocate_create(&mut object, Subresource::None, tx, &ctx)?;
+            kind_strategy.begin_create(&mut object, tx, &ctx)?;
             let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
             let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
             if !faults.is_empty() {
@@ -113,14 +114,14 @@ impl Lab {
     ) -> Result<Value, ApiError> {
         let id = self.registry.id(group, resource).unwrap();
         let info = self.registry.info(id);
-        let rules = &info.strategy;
+        let kind_strategy = &info.strategy;
         let old = self.get(group, resource, namespace, name).unwrap();
         let mut new = old.clone();
         change(&mut new);
-        rules.default(&mut new);
+        kind_strategy.default(&mut new);
         let ctx = self.context(false);
         let stored = self.store.write(|tx| {
-            let Findings { faults, .. } = rules.allocate_update(&mut new, &old, sub, tx, &ctx)?;
+            let Findings { faults, .. } = kind_strategy.allocate_update(&mut new, &old, sub, tx, &ctx)?;
             if faults.is_empty() { Ok(tx.put(id, new)?) } else { Err(ApiError::invalid(info, name, faults)) }
         });
         Ok(serde_json::from_slice(&stored.map_err(ApiError::from)?.body).unwrap())
@@ -152,10 +153,10 @@ impl Lab {
         let old = self.get(group, resource, namespace, name).unwrap();
         let ctx = self.context(false);
         let done: Result<(), _> = self.store.write(|tx| {
-            let rules = &self.registry.info(id).strategy;
-            rules.after_delete(&old, tx, &ctx)?;
+            let kind_strategy = &self.registry.info(id).strategy;
+            kind_strategy.after_delete(&old, tx, &ctx)?;
             tx.delete(id, namespace, name, old.clone())?;
-            rules.restore(&old, tx, &ctx)
+            kind_strategy.restore(&old, tx, &ctx)
         });
         done.map_err(ApiError::from).unwrap();
     }

@@ -23,7 +23,7 @@ use crate::store::{Event, EventType, ListWatch, ResourceId, Store, Stored, Updat
 /// The interval between repair passes, which is the same as upstream's.
 const INTERVAL: Duration = Duration::from_mins(3);
 /// The delay between seeing a leaked IPAddress and the repair pass that this triggers. Upstream keeps a leaked IPAddress for the same time.
-const GRACE: Duration = Duration::from_mins(1);
+const LEAK_GRACE_PERIOD: Duration = Duration::from_mins(1);
 
 /// Runs a repair pass at the start and every few minutes, until `closing` is cancelled.
 ///
@@ -36,22 +36,22 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
     }
     let ids = (api.registry.id(ipaddress::GROUP, ipaddress::RESOURCE), api.registry.id("", "services"));
     let (Some(addresses), Some(services)) = ids else { return };
-    let mut follower = ListWatch::new(&api.store, addresses, |_: &View<'_, LabIndex>| ());
+    let mut address_watch = ListWatch::new(&api.store, addresses, |_: &View<'_, LabIndex>| ());
     let mut ticks = tokio::time::interval_at(Instant::now() + INTERVAL, INTERVAL);
-    let mut leak = None;
+    let mut leak_check_at = None;
     loop {
         tokio::select! {
             () = closing.cancelled() => return,
             _ = ticks.tick() => {}
-            () = tokio::time::sleep_until(leak.unwrap_or_else(Instant::now)), if leak.is_some() => {}
-            update = follower.next() => match update {
+            () = tokio::time::sleep_until(leak_check_at.unwrap_or_else(Instant::now)), if leak_check_at.is_some() => {}
+            update = address_watch.next() => match update {
                 Update::Listed(()) => {}
                 Update::Events(events) => {
                     let seen = events.iter().map(|event| Trigger::of(&api.store, services, event)).max();
                     match seen.unwrap_or(Trigger::None) {
                         Trigger::None => continue,
                         Trigger::Later => {
-                            leak.get_or_insert_with(|| Instant::now() + GRACE);
+                            leak_check_at.get_or_insert_with(|| Instant::now() + LEAK_GRACE_PERIOD);
                             continue;
                         }
                         Trigger::Now => {}
@@ -59,7 +59,7 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
                 }
             },
         }
-        leak = leak.filter(|due| *due > Instant::now());
+        leak_check_at = leak_check_at.filter(|due| *due > Instant::now());
         let pass = Arc::clone(&api);
         let done =
             tokio::task::spawn_blocking(move || apply(&pass.store, &pass.registry, Timestamp::now())).await;
@@ -87,20 +87,22 @@ enum Trigger {
 
 impl Trigger {
     fn of(store: &Store<LabIndex>, services: ResourceId, event: &Event) -> Self {
-        let Some(holding) = holding(&event.object.name, &parse(&event.object)) else { return Self::None };
-        let Some(parent) = holding.parent else { return Self::None };
+        let Some(record) = address_record(&event.object.name, &parse(&event.object)) else {
+            return Self::None;
+        };
+        let Some(parent) = record.parent else { return Self::None };
         let address = Value::from(&*event.object.name).to_string();
-        let (exists, has_it) = store.read(|view| {
+        let (exists, service_has_address) = store.read(|view| {
             let service = view.get(services, parent.namespace(), parent.name());
-            let names = |service: &Stored| {
+            let mentions_address = |service: &Stored| {
                 service.body.windows(address.len()).any(|window| window == address.as_bytes())
             };
             let exists = view.get(event.object.resource, "", &event.object.name).is_some();
-            (exists, service.is_some_and(|service| names(service)))
+            (exists, service.is_some_and(|service| mentions_address(service)))
         });
-        match (exists, has_it) {
+        match (exists, service_has_address) {
             (false, true) if event.ty == EventType::Deleted => Self::Now,
-            (true, false) if holding.managed => Self::Later,
+            (true, false) if record.managed => Self::Later,
             _ => Self::None,
         }
     }
@@ -160,21 +162,21 @@ impl Objects {
     fn audit_objects(&self, limits: &Limits) -> Vec<Finding> {
         let claim = |stored: &Arc<Stored>| Some(Claim::of(&serde_json::from_slice(&stored.body).ok()?));
         let claims: Vec<Claim> = self.services.iter().filter_map(claim).collect();
-        let holdings: Vec<AddressRecord> =
-            self.addresses.iter().filter_map(|stored| holding(&stored.name, &parse(stored))).collect();
-        audit(&claims, &holdings, limits)
+        let records: Vec<AddressRecord> =
+            self.addresses.iter().filter_map(|stored| address_record(&stored.name, &parse(stored))).collect();
+        audit(&claims, &records, limits)
     }
 }
 
 /// Returns the audit record of an IPAddress, or `None` if its name is not a valid address.
-fn holding(name: &str, object: &Value) -> Option<AddressRecord> {
+fn address_record(name: &str, object: &Value) -> Option<AddressRecord> {
     let parent = |field: &str| {
         object.pointer(&format!("/spec/parentRef/{field}")).and_then(Value::as_str).unwrap_or_default()
     };
-    let of_a_service = ipaddress::has_service_parent(object);
+    let belongs_to_service = ipaddress::has_service_parent(object);
     Some(AddressRecord {
         address: name.parse().ok()?,
-        parent: of_a_service.then(|| ServiceKey::new(parent("namespace"), parent("name"))),
+        parent: belongs_to_service.then(|| ServiceKey::new(parent("namespace"), parent("name"))),
         managed: ipaddress::is_managed(object),
     })
 }
@@ -224,8 +226,8 @@ fn emit_events(
     };
     let time = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let name = format!("{}.{}", service.name(), reason.to_lowercase());
-    if let Some(known) = tx.get(events, service.namespace(), &name) {
-        let mut event = parse(known);
+    if let Some(existing) = tx.get(events, service.namespace(), &name) {
+        let mut event = parse(existing);
         let count = event.get("count").and_then(Value::as_i64).unwrap_or_default();
         event["count"] = json!(count + 1);
         event["lastTimestamp"] = json!(time);

@@ -83,7 +83,7 @@ mod tests {
     #[case::key(json!({"data": {"a/b": "x"}}), 1)]
     #[case::twice(json!({"data": {"a": "x"}, "binaryData": {"a": "eA=="}}), 1)]
     #[case::large(json!({"data": {"a": "x".repeat(MAX_SIZE + 1)}}), 1)]
-    fn data(#[case] object: Value, #[case] faults: usize) {
+    fn data_validation_checks_keys_and_size(#[case] object: Value, #[case] faults: usize) {
         assert_eq!(data_faults(&object).len(), faults);
     }
 

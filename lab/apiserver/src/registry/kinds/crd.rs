@@ -31,7 +31,7 @@ impl Strategy for Crd {
 
     fn prepare_create(&self, obj: &mut Value) {
         GENERIC.prepare_create(obj);
-        establish(obj);
+        set_established_status(obj);
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
@@ -56,7 +56,7 @@ impl Strategy for Crd {
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
         GENERIC.prepare_update(new, old, sub);
-        establish(new);
+        set_established_status(new);
     }
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
@@ -91,7 +91,7 @@ fn storage_versions(crd: &Value) -> Vec<&Value> {
         .collect()
 }
 
-fn establish(crd: &mut Value) {
+fn set_established_status(crd: &mut Value) {
     let since = text(crd, "/metadata/creationTimestamp");
     let conditions = [("NamesAccepted", "NoConflicts"), ("Established", "InitialNamesAccepted")]
         .map(|(name, reason)| json!({"type": name, "status": "True", "reason": reason, "lastTransitionTime": since}));
@@ -118,13 +118,13 @@ fn check_spec(crd: &Value, faults: &mut FieldErrors) {
             "must have exactly one version marked as storage version",
         ));
     }
-    let mut label = |field: &str, value: &str| {
+    let mut check_dns_label = |field: &str, value: &str| {
         faults.extend(names::dns_label(value).into_iter().map(|why| errors::invalid(field, value, why)));
     };
-    label("spec.names.plural", plural);
-    label("spec.names.kind", &kind.to_ascii_lowercase());
+    check_dns_label("spec.names.plural", plural);
+    check_dns_label("spec.names.kind", &kind.to_ascii_lowercase());
     for (index, version) in list(crd, "/spec/versions").iter().enumerate() {
-        label(&format!("spec.versions[{index}].name"), text(version, "/name"));
+        check_dns_label(&format!("spec.versions[{index}].name"), text(version, "/name"));
     }
 }
 

@@ -12,7 +12,7 @@ use crate::registry::strategy::{Strategy, Subresource};
 pub struct Deployment;
 
 /// The numeric fields of the status.
-const STATUS: [&str; 7] = [
+const NUMERIC_STATUS_FIELDS: [&str; 7] = [
     "observedGeneration",
     "replicas",
     "updatedReplicas",
@@ -23,7 +23,7 @@ const STATUS: [&str; 7] = [
 ];
 
 /// The status fields that count a subset of the replicas.
-const COUNTS: [&str; 3] = ["updatedReplicas", "readyReplicas", "availableReplicas"];
+const REPLICA_COUNTS: [&str; 3] = ["updatedReplicas", "readyReplicas", "availableReplicas"];
 
 impl Strategy for Deployment {
     fn default(&self, obj: &mut Value) {
@@ -77,7 +77,7 @@ impl Strategy for Deployment {
     }
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
-        let mut faults = workload::update_faults(new, old, sub, &STATUS, &COUNTS);
+        let mut faults = workload::update_faults(new, old, sub, &NUMERIC_STATUS_FIELDS, &REPLICA_COUNTS);
         if sub != Subresource::Status && new.get("spec") != old.get("spec") {
             faults.extend(strategy_faults(new));
         }
@@ -115,8 +115,10 @@ fn strategy_faults(obj: &Value) -> FieldErrors {
             faults.push(errors::invalid(Path::root("spec").child(field), negative, why));
         }
     }
-    let ready = number("minReadySeconds").unwrap_or_default();
-    if let Some(deadline) = number("progressDeadlineSeconds").filter(|deadline| *deadline <= ready) {
+    let min_ready_seconds = number("minReadySeconds").unwrap_or_default();
+    if let Some(deadline) =
+        number("progressDeadlineSeconds").filter(|deadline| *deadline <= min_ready_seconds)
+    {
         let why = "must be greater than minReadySeconds";
         faults.push(errors::invalid("spec.progressDeadlineSeconds", deadline, why));
     }
@@ -183,7 +185,7 @@ mod tests {
           "spec.strategy.rollingUpdate.maxUnavailable: Invalid value: \"101%\": must not be greater than 100%"])]
     #[case(json!({"type": "X"}),
         &["spec.strategy: Unsupported value: {\"type\":\"X\"}: supported values: \"Recreate\", \"RollingUpdate\""])]
-    fn strategies(#[case] strategy: Value, #[case] expected: &[&str]) {
+    fn invalid_strategies_are_rejected(#[case] strategy: Value, #[case] expected: &[&str]) {
         let faults = strategy_faults(&json!({"spec": {"strategy": strategy}}));
         let found: Vec<String> = faults.iter().map(ToString::to_string).collect();
         assert_eq!(found, expected);
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_changed_spec_is_a_new_generation() {
+    fn update_increments_the_generation_only_if_the_spec_changed() {
         let mut old = sample();
         Deployment.prepare_create(&mut old);
         let mut same = old.clone();

@@ -33,11 +33,11 @@ pub fn entries() -> Vec<ResourceInfo> {
 
 /// The kinds in the OpenAPI documents. LoadBalancerPool is served through its CRD, but its schema is built in.
 pub(crate) fn documented() -> Vec<ResourceInfo> {
-    let own = Group { group: crds::GROUP, version: crds::VERSION };
+    let project_group = Group { group: crds::GROUP, version: crds::VERSION };
     let strategy = Generic { namespaced: false, has_status: true };
-    let pool = own.kind("LoadBalancerPool", "loadbalancerpools", "loadbalancerpool", strategy);
+    let pool = project_group.kind("LoadBalancerPool", "loadbalancerpools", "loadbalancerpool", strategy);
     let mut entries = entries();
-    entries.push(pool.cluster().subresources(&[Sub::STATUS]));
+    entries.push(pool.cluster_scoped().subresources(&[Sub::STATUS]));
     entries
 }
 
@@ -52,14 +52,16 @@ fn generic(stored: &StoredKind, singular: &'static str) -> ResourceInfo {
         schema::find(group, version, kind).is_some_and(|schema| schema.root().field("status").is_some());
     let info = Group { group, version }
         .kind(kind, resource, singular, Generic { namespaced, has_status })
-        .short(short_names)
+        .with_short_names(short_names)
         .subresources(if has_status { &[Sub::STATUS] } else { &[] });
-    let info = if namespaced { info } else { info.cluster() };
+    let info = if namespaced { info } else { info.cluster_scoped() };
     match kind {
-        "StatefulSet" => info.with_strategy(PodOwner::StatefulSet).all().subresources(&[SCALE, Sub::STATUS]),
-        "DaemonSet" => info.with_strategy(PodOwner::DaemonSet).all(),
-        "Job" => info.with_strategy(PodOwner::Job).all(),
-        "CronJob" | "HorizontalPodAutoscaler" | "ReplicationController" => info.all(),
+        "StatefulSet" => {
+            info.with_strategy(PodOwner::StatefulSet).in_category_all().subresources(&[SCALE, Sub::STATUS])
+        }
+        "DaemonSet" => info.with_strategy(PodOwner::DaemonSet).in_category_all(),
+        "Job" => info.with_strategy(PodOwner::Job).in_category_all(),
+        "CronJob" | "HorizontalPodAutoscaler" | "ReplicationController" => info.in_category_all(),
         "CustomResourceDefinition" => info.with_strategy(Crd),
         _ => info,
     }
@@ -72,26 +74,26 @@ fn reviews() -> [ResourceInfo; 6] {
     [
         authentication
             .kind("SelfSubjectReview", "selfsubjectreviews", "selfsubjectreview", Plain)
-            .cluster()
+            .cluster_scoped()
             .review(Review::SelfSubject),
         authentication
             .kind("TokenReview", "tokenreviews", "tokenreview", Plain)
-            .cluster()
+            .cluster_scoped()
             .review(Review::Token),
         authorization
             .kind("LocalSubjectAccessReview", "localsubjectaccessreviews", "localsubjectaccessreview", Plain)
             .review(Review::LocalSubjectAccess),
         authorization
             .kind("SelfSubjectAccessReview", "selfsubjectaccessreviews", "selfsubjectaccessreview", Plain)
-            .cluster()
+            .cluster_scoped()
             .review(Review::SelfSubjectAccess),
         authorization
             .kind("SelfSubjectRulesReview", "selfsubjectrulesreviews", "selfsubjectrulesreview", Plain)
-            .cluster()
+            .cluster_scoped()
             .review(Review::SelfSubjectRules),
         authorization
             .kind("SubjectAccessReview", "subjectaccessreviews", "subjectaccessreview", Plain)
-            .cluster()
+            .cluster_scoped()
             .review(Review::SubjectAccess),
     ]
 }
@@ -100,41 +102,42 @@ fn stored() -> Vec<ResourceInfo> {
     let core = Group { group: "", version: "v1" };
     let apps = Group { group: "apps", version: "v1" };
     let networking = Group { group: "networking.k8s.io", version: "v1" };
-    let own = Group { group: crds::GROUP, version: crds::VERSION };
+    let project_group = Group { group: crds::GROUP, version: crds::VERSION };
     vec![
-        core.kind("ConfigMap", "configmaps", "configmap", ConfigMap).short(&["cm"]),
-        core.kind("Endpoints", "endpoints", "endpoints", Endpoints).short(&["ep"]),
-        core.kind("Event", "events", "event", Event).short(&["ev"]).fields(EVENT_FIELDS),
+        core.kind("ConfigMap", "configmaps", "configmap", ConfigMap).with_short_names(&["cm"]),
+        core.kind("Endpoints", "endpoints", "endpoints", Endpoints).with_short_names(&["ep"]),
+        core.kind("Event", "events", "event", Event).with_short_names(&["ev"]).fields(EVENT_FIELDS),
         core.kind("Namespace", "namespaces", "namespace", Namespace)
-            .short(&["ns"])
-            .cluster()
+            .with_short_names(&["ns"])
+            .cluster_scoped()
             .verbs(Verb::NO_DELETE_COLLECTION)
             .subresources(&[FINALIZE, Sub::STATUS])
             .fields(NAMESPACE_FIELDS),
         core.kind("Node", "nodes", "node", Node)
-            .short(&["no"])
-            .cluster()
+            .with_short_names(&["no"])
+            .cluster_scoped()
             .subresources(&[Sub::STATUS])
             .fields(NODE_FIELDS),
         core.kind("Pod", "pods", "pod", Pod)
-            .short(&["po"])
-            .all()
+            .with_short_names(&["po"])
+            .in_category_all()
             .subresources(&[BINDING, EPHEMERAL, EVICTION, RESIZE, Sub::STATUS])
             .fields(POD_FIELDS),
         core.kind("Secret", "secrets", "secret", Secret).fields(SECRET_FIELDS),
         core.kind("Service", "services", "service", Service)
-            .short(&["svc"])
-            .all()
+            .with_short_names(&["svc"])
+            .in_category_all()
             .subresources(&[Sub::STATUS])
             .fields(SERVICE_FIELDS),
-        core.kind("ServiceAccount", "serviceaccounts", "serviceaccount", ServiceAccount).short(&["sa"]),
+        core.kind("ServiceAccount", "serviceaccounts", "serviceaccount", ServiceAccount)
+            .with_short_names(&["sa"]),
         apps.kind("Deployment", "deployments", "deployment", Deployment)
-            .short(&["deploy"])
-            .all()
+            .with_short_names(&["deploy"])
+            .in_category_all()
             .subresources(&[SCALE, Sub::STATUS]),
         apps.kind("ReplicaSet", "replicasets", "replicaset", ReplicaSet)
-            .short(&["rs"])
-            .all()
+            .with_short_names(&["rs"])
+            .in_category_all()
             .subresources(&[SCALE, Sub::STATUS])
             .fields(REPLICA_SET_FIELDS),
         Group { group: "coordination.k8s.io", version: "v1" }.kind("Lease", "leases", "lease", Lease),
@@ -146,21 +149,29 @@ fn stored() -> Vec<ResourceInfo> {
         ),
         Group { group: "events.k8s.io", version: "v1" }
             .kind("Event", "events", "event", Event)
-            .short(&["ev"])
+            .with_short_names(&["ev"])
             .view_of(("", "events", &CORE_EVENTS)),
-        networking.kind("IPAddress", "ipaddresses", "ipaddress", IPAddress).short(&["ip"]).cluster(),
+        networking
+            .kind("IPAddress", "ipaddresses", "ipaddress", IPAddress)
+            .with_short_names(&["ip"])
+            .cluster_scoped(),
         networking
             .kind("ServiceCIDR", "servicecidrs", "servicecidr", ServiceCIDR)
-            .cluster()
+            .cluster_scoped()
             .subresources(&[Sub::STATUS]),
-        own.kind("NodePort", "nodeports", "nodeport", NodePort).short(&["np"]).cluster(),
-        own.kind("NodePortRange", "nodeportranges", "nodeportrange", NodePortRange)
-            .short(&["npr"])
-            .cluster()
+        project_group
+            .kind("NodePort", "nodeports", "nodeport", NodePort)
+            .with_short_names(&["np"])
+            .cluster_scoped(),
+        project_group
+            .kind("NodePortRange", "nodeportranges", "nodeportrange", NodePortRange)
+            .with_short_names(&["npr"])
+            .cluster_scoped()
             .subresources(&[Sub::STATUS]),
-        own.kind("ServicePool", "servicepools", "servicepool", ServicePool)
-            .short(&["spool"])
-            .cluster()
+        project_group
+            .kind("ServicePool", "servicepools", "servicepool", ServicePool)
+            .with_short_names(&["spool"])
+            .cluster_scoped()
             .subresources(&[Sub::STATUS]),
     ]
 }
@@ -204,15 +215,15 @@ impl ResourceInfo {
         Self { strategy: Arc::new(strategy), ..self }
     }
 
-    fn short(self, short_names: &'static [&'static str]) -> Self {
+    fn with_short_names(self, short_names: &'static [&'static str]) -> Self {
         Self { short_names, ..self }
     }
 
-    fn all(self) -> Self {
+    fn in_category_all(self) -> Self {
         Self { categories: &["all"], ..self }
     }
 
-    fn cluster(self) -> Self {
+    fn cluster_scoped(self) -> Self {
         Self { scope: Scope::Cluster, ..self }
     }
 
@@ -246,12 +257,12 @@ const BINDING: Sub = Sub {
 };
 const FINALIZE: Sub =
     Sub { name: "finalize", part: Subresource::Finalize, kind: None, verbs: &[Verb::Update], form: None };
-const SPEC_WRITES: &[Verb] = &[Verb::Get, Verb::Patch, Verb::Update];
+const GET_PATCH_UPDATE: &[Verb] = &[Verb::Get, Verb::Patch, Verb::Update];
 const EPHEMERAL: Sub = Sub {
     name: "ephemeralcontainers",
     part: Subresource::EphemeralContainers,
     kind: None,
-    verbs: SPEC_WRITES,
+    verbs: GET_PATCH_UPDATE,
     form: None,
 };
 const EVICTION: Sub = Sub {
@@ -262,7 +273,7 @@ const EVICTION: Sub = Sub {
     form: None,
 };
 const RESIZE: Sub =
-    Sub { name: "resize", part: Subresource::Resize, kind: None, verbs: SPEC_WRITES, form: None };
+    Sub { name: "resize", part: Subresource::Resize, kind: None, verbs: GET_PATCH_UPDATE, form: None };
 const SCALE: Sub = Sub {
     name: "scale",
     part: Subresource::Scale,

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_views_show_the_same_event() {
+    fn conversion_to_events_v1_and_back_preserves_the_event() {
         let core = json!({
             "apiVersion": "v1", "kind": "Event", "metadata": {"name": "e", "namespace": "default"},
             "involvedObject": {"kind": "Service", "namespace": "default"}, "message": "m", "reason": "R", "type": "Normal",

@@ -19,29 +19,30 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 /// Validates an Event of either API. `component` is that API's name for the field with the reporting controller.
 pub(super) fn faults(event: &Value, component: &str) -> FieldErrors {
     let mut faults = FieldErrors::new();
-    let (own, involved) = (text(event, "/metadata/namespace"), text(event, "/involvedObject/namespace"));
-    let mut misplaced = || {
+    let (event_namespace, involved) =
+        (text(event, "/metadata/namespace"), text(event, "/involvedObject/namespace"));
+    let mut report_wrong_namespace = || {
         faults.push(errors::invalid("involvedObject.namespace", involved, "does not match event.namespace"));
     };
     if is_unset(event.get("eventTime")) {
         // Events about cluster-scoped objects belong in the `default` namespace.
-        let home = if involved.is_empty() { "default" } else { involved };
-        if own != home {
-            misplaced();
+        let expected_namespace = if involved.is_empty() { "default" } else { involved };
+        if event_namespace != expected_namespace {
+            report_wrong_namespace();
         }
         return faults;
     }
-    if involved.is_empty() && !matches!(own, "default" | "kube-system") {
-        misplaced();
+    if involved.is_empty() && !matches!(event_namespace, "default" | "kube-system") {
+        report_wrong_namespace();
     }
     let required = |faults: &mut FieldErrors, field: &str, value: &str| {
         if value.is_empty() {
             faults.push(errors::required(field, ""));
         }
     };
-    let limited = |faults: &mut FieldErrors, field: &str, value: &str, most: usize| {
-        if value.len() > most {
-            faults.push(errors::invalid(field, "", format!("can have at most {most} characters")));
+    let check_length = |faults: &mut FieldErrors, field: &str, value: &str, max_length: usize| {
+        if value.len() > max_length {
+            faults.push(errors::invalid(field, "", format!("can have at most {max_length} characters")));
         }
     };
     let reporter = text(event, "/reportingComponent");
@@ -52,9 +53,9 @@ pub(super) fn faults(event: &Value, component: &str) -> FieldErrors {
     for field in ["reportingInstance", "action", "reason"] {
         let value = text(event, &format!("/{field}"));
         required(&mut faults, field, value);
-        limited(&mut faults, field, value, MAX_FIELD_BYTES);
+        check_length(&mut faults, field, value, MAX_FIELD_BYTES);
     }
-    limited(&mut faults, "message", text(event, "/message"), MAX_MESSAGE_BYTES);
+    check_length(&mut faults, "message", text(event, "/message"), MAX_MESSAGE_BYTES);
     faults
 }
 
@@ -81,7 +82,7 @@ pub(super) fn create_faults(event: &Value) -> FieldErrors {
 /// Validates an update of an events.k8s.io/v1 Event, except for its metadata. Only `series` may change.
 pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
     // Upstream checks `reason` twice.
-    const FIXED: [&str; 14] = [
+    const IMMUTABLE_FIELDS: [&str; 14] = [
         "involvedObject",
         "reason",
         "message",
@@ -101,13 +102,17 @@ pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
     if new.get("series") != old.get("series") {
         faults.extend(series_faults(new));
     }
-    for field in FIXED {
+    for field in IMMUTABLE_FIELDS {
         let (new, old) = (new.get(field), old.get(field));
         if new == old || is_empty(new) && is_empty(old) {
             continue;
         }
-        let named = if field == "reportingComponent" { "reportingController" } else { field };
-        faults.push(errors::invalid(named, printed(field, new.unwrap_or(&Value::Null)), IMMUTABLE));
+        let reported_field = if field == "reportingComponent" { "reportingController" } else { field };
+        faults.push(errors::invalid(
+            reported_field,
+            bad_value(field, new.unwrap_or(&Value::Null)),
+            IMMUTABLE,
+        ));
     }
     faults
 }
@@ -137,7 +142,7 @@ fn is_empty(value: Option<&Value>) -> bool {
 }
 
 /// Formats a value for an error message. Like upstream, it prints structs with their Go field names.
-fn printed(field: &str, value: &Value) -> BadValue {
+fn bad_value(field: &str, value: &Value) -> BadValue {
     let part = |name: &str| text(value, &format!("/{name}")).to_owned();
     match (field, value) {
         ("involvedObject" | "related", _) => BadValue::json(&Reference {
@@ -255,11 +260,12 @@ mod tests {
     #[case("shop", "", false)]
     #[case("shop", "other", false)]
     fn an_event_must_be_in_the_namespace_of_its_object(
-        #[case] own: &str,
+        #[case] event_namespace: &str,
         #[case] involved: &str,
-        #[case] fits: bool,
+        #[case] is_valid: bool,
     ) {
-        let event = json!({"metadata": {"namespace": own}, "involvedObject": {"namespace": involved}});
-        assert_eq!(faults(&event, "reportingComponent").is_empty(), fits);
+        let event =
+            json!({"metadata": {"namespace": event_namespace}, "involvedObject": {"namespace": involved}});
+        assert_eq!(faults(&event, "reportingComponent").is_empty(), is_valid);
     }
 }

@@ -30,25 +30,25 @@ pub(crate) fn is_unset(value: Option<&Value>) -> bool {
 
 /// Returns the object at a path of field names, and creates any missing objects. Returns `None` if the path has a value of another type.
 pub(crate) fn object_at<'a>(object: &'a mut Value, path: &[&str]) -> Option<&'a mut Map<String, Value>> {
-    let mut here = object;
+    let mut current = object;
     for field in path {
-        let map = here.as_object_mut()?;
+        let map = current.as_object_mut()?;
         let next = map.entry(*field).or_insert(Value::Null);
         if next.is_null() {
             *next = Value::Object(Map::new());
         }
-        here = next;
+        current = next;
     }
-    here.as_object_mut()
+    current.as_object_mut()
 }
 
 /// Sets fields that are absent or null.
 pub(crate) fn default_fields<'a>(object: &mut Value, fields: impl IntoIterator<Item = (&'a str, Value)>) {
     let Some(map) = object.as_object_mut() else { return };
     for (field, value) in fields {
-        let here = map.entry(field).or_insert(Value::Null);
-        if here.is_null() {
-            *here = value;
+        let current = map.entry(field).or_insert(Value::Null);
+        if current.is_null() {
+            *current = value;
         }
     }
 }

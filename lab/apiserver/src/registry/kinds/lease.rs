@@ -56,7 +56,7 @@ mod tests {
     #[case(json!({"holderIdentity": "a", "leaseDurationSeconds": 15, "leaseTransitions": 0}), &[])]
     #[case::released(json!({"holderIdentity": "", "leaseDurationSeconds": 1}), &[])]
     #[case(json!({"leaseDurationSeconds": 0, "leaseTransitions": -1}), &["spec.leaseDurationSeconds", "spec.leaseTransitions"])]
-    fn specs(#[case] spec: Value, #[case] fields: &[&str]) {
+    fn validation_checks_the_duration_and_transitions(#[case] spec: Value, #[case] fields: &[&str]) {
         let faults: Vec<String> =
             spec_faults(&json!({"spec": spec})).into_iter().map(|fault| fault.field).collect();
         assert_eq!(faults, fields);

@@ -9,7 +9,7 @@ use service_api::meta::{
 
 /// Validates the metadata of a new object.
 pub(super) fn faults(object: &Value, naming: Naming) -> FieldErrors {
-    match of(object) {
+    match parse_metadata(object) {
         Ok(metadata) => validate_object_meta(&metadata, naming),
         Err(faults) => faults,
     }
@@ -17,7 +17,7 @@ pub(super) fn faults(object: &Value, naming: Naming) -> FieldErrors {
 
 /// Validates the metadata of an update.
 pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
-    match (of(new), of(old)) {
+    match (parse_metadata(new), parse_metadata(old)) {
         (Ok(new), Ok(old)) => validate_object_meta_update(&new, &old),
         (Err(faults), _) | (_, Err(faults)) => faults,
     }
@@ -26,13 +26,13 @@ pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
 /// Validates the metadata of an update with only the checks that all kinds share, so each error is reported once. It is for kinds
 /// that have no metadata validation of their own.
 pub(super) fn common_update_faults(new: &Value, old: &Value) -> FieldErrors {
-    match (of(new), of(old)) {
+    match (parse_metadata(new), parse_metadata(old)) {
         (Ok(new), Ok(old)) => validate_object_meta_update_common(&new, &old),
         (Err(faults), _) | (_, Err(faults)) => faults,
     }
 }
 
-fn of(object: &Value) -> Result<ObjectMeta, FieldErrors> {
+fn parse_metadata(object: &Value) -> Result<ObjectMeta, FieldErrors> {
     use serde::Deserialize;
     match object.get("metadata") {
         Some(metadata) => ObjectMeta::deserialize(metadata)

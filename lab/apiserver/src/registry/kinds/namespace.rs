@@ -107,10 +107,10 @@ impl Strategy for Namespace {
     }
 }
 
-fn finalizer_faults(obj: &Value, named: impl Fn(Path, usize) -> Path) -> FieldErrors {
+fn finalizer_faults(obj: &Value, error_path: impl Fn(Path, usize) -> Path) -> FieldErrors {
     let names = list(obj, "/spec/finalizers").iter().filter_map(Value::as_str).enumerate();
-    let faults =
-        names.flat_map(|(at, name)| validate_finalizer_name(name, &named(Path::root("spec.finalizers"), at)));
+    let faults = names
+        .flat_map(|(at, name)| validate_finalizer_name(name, &error_path(Path::root("spec.finalizers"), at)));
     faults.collect()
 }
 
@@ -180,7 +180,7 @@ mod tests {
     )]
     #[case(true, "Terminating", None)]
     #[case(true, "Active", Some("\"Active\": may only be 'Terminating' if `deletionTimestamp` is not empty"))]
-    fn the_phase_follows_the_deletion(
+    fn the_phase_must_match_the_deletion_timestamp(
         #[case] deleted: bool,
         #[case] phase: &str,
         #[case] expected: Option<&str>,
@@ -205,12 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn only_finalize_changes_the_finalizers() {
+    fn only_the_finalize_subresource_changes_the_finalizers() {
         let old = json!({"spec": {"finalizers": ["kubernetes"]}, "status": {"phase": "Active"}});
-        for (sub, left) in [(Subresource::None, json!(["kubernetes"])), (Subresource::Finalize, json!([]))] {
+        for (sub, remaining) in
+            [(Subresource::None, json!(["kubernetes"])), (Subresource::Finalize, json!([]))]
+        {
             let mut new = json!({"spec": {"finalizers": []}, "status": {"phase": "Terminating"}});
             Namespace.prepare_update(&mut new, &old, sub);
-            assert_eq!(new["spec"]["finalizers"], left, "{sub:?}");
+            assert_eq!(new["spec"]["finalizers"], remaining, "{sub:?}");
             assert_eq!(new["status"]["phase"], json!("Active"), "{sub:?}");
         }
     }

@@ -24,7 +24,7 @@ impl Strategy for Node {
         if let (Some(status), Some(capacity)) = (obj.get_mut("status"), capacity) {
             default_fields(status, [("allocatable", capacity)]);
         }
-        sync_pod_ranges(obj);
+        sync_pod_cidrs(obj);
     }
 
     fn storage_prefix(&self) -> Option<&'static str> {
@@ -34,7 +34,7 @@ impl Strategy for Node {
     fn validate_create(&self, obj: &Value) -> FieldErrors {
         let mut faults = meta::faults(obj, Naming::CLUSTER_SUBDOMAIN);
         faults.extend(taint_faults(obj));
-        faults.extend(pod_range_faults(obj));
+        faults.extend(pod_cidr_faults(obj));
         faults
     }
 
@@ -72,18 +72,18 @@ fn taint_faults(node: &Value) -> FieldErrors {
     for (at, taint) in list(node, "/spec/taints").iter().enumerate() {
         let path = path.index(at);
         let (key, value, effect) = (text(taint, "/key"), text(taint, "/value"), text(taint, "/effect"));
-        let wrong = names::qualified_name(key).into_iter();
-        faults.extend(wrong.map(|why| errors::invalid(path.child("key"), key, why)));
-        let wrong = names::label_value(value);
-        if !wrong.is_empty() {
-            faults.push(errors::invalid(path.child("value"), value, wrong.join(";")));
+        let reasons = names::qualified_name(key).into_iter();
+        faults.extend(reasons.map(|why| errors::invalid(path.child("key"), key, why)));
+        let reasons = names::label_value(value);
+        if !reasons.is_empty() {
+            faults.push(errors::invalid(path.child("value"), value, reasons.join(";")));
         }
         if effect.is_empty() {
             faults.push(errors::required(path.child("effect"), ""));
         }
         effect_faults(effect, &path.child("effect"), &mut faults);
         if !seen.insert((effect, key)) {
-            let shown = Printed {
+            let shown = PrintedTaint {
                 key,
                 value,
                 effect,
@@ -100,7 +100,7 @@ fn taint_faults(node: &Value) -> FieldErrors {
 /// How upstream prints a taint.
 #[derive(serde::Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Printed<'a> {
+struct PrintedTaint<'a> {
     key: &'a str,
     value: &'a str,
     effect: &'a str,
@@ -108,7 +108,7 @@ struct Printed<'a> {
 }
 
 /// Validates the pod CIDRs. A node has at most one pod CIDR for each IP family.
-fn pod_range_faults(node: &Value) -> FieldErrors {
+fn pod_cidr_faults(node: &Value) -> FieldErrors {
     let path = Path::root("spec").child("podCIDRs");
     let ranges: Vec<&str> = list(node, "/spec/podCIDRs").iter().filter_map(Value::as_str).collect();
     let each = ranges.iter().enumerate();
@@ -126,7 +126,8 @@ fn pod_range_faults(node: &Value) -> FieldErrors {
 fn address_faults(node: &Value) -> FieldErrors {
     let mut seen: HashSet<(&str, &str)> = HashSet::new();
     let all = list(node, "/status/addresses").iter().enumerate();
-    let twice = all.filter(|(_, address)| !seen.insert((text(address, "/type"), text(address, "/address"))));
+    let duplicates =
+        all.filter(|(_, address)| !seen.insert((text(address, "/type"), text(address, "/address"))));
     let fault = |(at, address): (usize, &Value)| {
         let shown = format!(
             "{{\"Type\":{},\"Address\":{}}}",
@@ -135,17 +136,17 @@ fn address_faults(node: &Value) -> FieldErrors {
         );
         errors::duplicate(Path::root("status").child("addresses").index(at), BadValue::Json(shown))
     };
-    twice.map(fault).collect()
+    duplicates.map(fault).collect()
 }
 
 /// Keeps `podCIDR` and the first entry of `podCIDRs` equal.
-fn sync_pod_ranges(node: &mut Value) {
-    let one = text(node, "/spec/podCIDR").to_owned();
+fn sync_pod_cidrs(node: &mut Value) {
+    let pod_cidr = text(node, "/spec/podCIDR").to_owned();
     let first = list(node, "/spec/podCIDRs").first().and_then(Value::as_str).unwrap_or_default().to_owned();
-    if one.is_empty() && !first.is_empty() {
+    if pod_cidr.is_empty() && !first.is_empty() {
         node["spec"]["podCIDR"] = json!(first);
-    } else if !one.is_empty() && first != one {
-        node["spec"]["podCIDRs"] = json!([one]);
+    } else if !pod_cidr.is_empty() && first != pod_cidr {
+        node["spec"]["podCIDRs"] = json!([pod_cidr]);
     }
 }
 
@@ -168,7 +169,7 @@ mod tests {
     #[case(json!([{"key": "a", "effect": "NoSchedule"}, {"key": "a", "value": "v", "effect": "NoSchedule"}]),
         &["metadata.taints[1]: Duplicate value: {\"Key\":\"a\",\"Value\":\"v\",\"Effect\":\"NoSchedule\",\"TimeAdded\":null}: \
            taints must be unique by key and effect pair"])]
-    fn taints(#[case] listed: Value, #[case] expected: &[&str]) {
+    fn invalid_taints_are_rejected(#[case] listed: Value, #[case] expected: &[&str]) {
         let found = messages(&taint_faults(&json!({"spec": {"taints": listed}})));
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
@@ -180,8 +181,8 @@ mod tests {
     #[case(json!(["10.244.0.0/24", "fd00::/64"]), 0)]
     #[case(json!(["10.244.0.0/24", "10.245.0.0/24"]), 1)]
     #[case(json!(["bad"]), 1)]
-    fn pod_ranges(#[case] ranges: Value, #[case] count: usize) {
-        assert_eq!(pod_range_faults(&json!({"spec": {"podCIDRs": ranges}})).len(), count);
+    fn invalid_pod_cidrs_are_rejected(#[case] ranges: Value, #[case] count: usize) {
+        assert_eq!(pod_cidr_faults(&json!({"spec": {"podCIDRs": ranges}})).len(), count);
     }
 
     #[test]

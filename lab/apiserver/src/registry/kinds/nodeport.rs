@@ -40,9 +40,9 @@ impl Strategy for NodePort {
     }
 }
 
-/// Returns the NodePort with this name and spec. `held` is the stored object to update, if such an object exists.
-pub(crate) fn object(name: &str, spec: &NodePortSpec, held: Option<Value>, now: Timestamp) -> Value {
-    let mut object = held.unwrap_or_else(|| {
+/// Returns the NodePort with this name and spec. `stored` is the stored object to update, if such an object exists.
+pub(crate) fn object(name: &str, spec: &NodePortSpec, stored: Option<Value>, now: Timestamp) -> Value {
+    let mut object = stored.unwrap_or_else(|| {
         json!({
             "apiVersion": format!("{GROUP}/{VERSION}"), "kind": "NodePort",
             "metadata": {
@@ -57,10 +57,10 @@ pub(crate) fn object(name: &str, spec: &NodePortSpec, held: Option<Value>, now: 
 
 /// Whether the NodePort has this parent.
 pub(crate) fn belongs_to(port: &Value, parent: &PortParent) -> bool {
-    port.pointer("/spec/parentRef").is_some_and(|held| *held == json!(parent))
+    port.pointer("/spec/parentRef").is_some_and(|stored| *stored == json!(parent))
 }
 
 /// Whether the stored NodePort already has this spec.
 pub(crate) fn has_spec(port: &Value, spec: &NodePortSpec) -> bool {
-    port.get("spec").is_some_and(|held| *held == json!(spec))
+    port.get("spec").is_some_and(|stored| *stored == json!(spec))
 }

@@ -49,7 +49,7 @@ impl Strategy for Pod {
 
     fn prepare_create(&self, obj: &mut Value) {
         set_generation(obj, 1);
-        admit(obj);
+        apply_admission_defaults(obj);
         obj["status"] = json!({"phase": "Pending", "qosClass": qos_class(obj)});
         if !list(obj, "/spec/schedulingGates").is_empty() {
             let now = obj.pointer("/metadata/creationTimestamp").cloned().unwrap_or_default();
@@ -62,7 +62,7 @@ impl Strategy for Pod {
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
         let mut faults = meta::faults(obj, Naming::SUBDOMAIN);
-        faults.extend(cost_faults(obj));
+        faults.extend(deletion_cost_faults(obj));
         faults.extend(spec_faults(obj));
         faults
     }
@@ -83,7 +83,7 @@ impl Strategy for Pod {
                 match sub {
                     Subresource::EphemeralContainers => pod_parts::take_ephemeral(new, old),
                     Subresource::Resize => pod_parts::take_resources(new, old),
-                    _ => admit_update(new, old),
+                    _ => reapply_admission_defaults(new, old),
                 }
                 let changed = new.get("spec") != old.get("spec");
                 bump_generation(new, old, changed);
@@ -94,7 +94,7 @@ impl Strategy for Pod {
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
         let mut faults = meta::update_faults(new, old);
         if text(new, DELETION_COST_POINTER) != text(old, DELETION_COST_POINTER) {
-            faults.extend(cost_faults(new));
+            faults.extend(deletion_cost_faults(new));
         }
         match sub {
             Subresource::Status if new.get("status") != old.get("status") => {
@@ -135,7 +135,7 @@ impl Strategy for Pod {
 }
 
 /// Applies the defaults of upstream's admission plugins: the priority, the ServiceAccount, and the tolerations of failed nodes.
-fn admit(pod: &mut Value) {
+fn apply_admission_defaults(pod: &mut Value) {
     let Some(spec) = pod.get_mut("spec").filter(|spec| spec.is_object()) else { return };
     default_fields(
         spec,
@@ -150,24 +150,25 @@ fn admit(pod: &mut Value) {
 }
 
 /// Applies the admission defaults to an update too, because a client that replaces a pod from its manifest omits the defaulted fields.
-fn admit_update(new: &mut Value, old: &Value) {
+fn reapply_admission_defaults(new: &mut Value, old: &Value) {
     let Some(spec) = new.get_mut("spec").filter(|spec| spec.is_object()) else { return };
     let fields = ["serviceAccountName", "serviceAccount", "priority", "preemptionPolicy"];
-    let filled = fields.into_iter().filter_map(|field| Some((field, old.get("spec")?.get(field)?.clone())));
-    default_fields(spec, filled);
+    let old_values =
+        fields.into_iter().filter_map(|field| Some((field, old.get("spec")?.get(field)?.clone())));
+    default_fields(spec, old_values);
     add_default_tolerations(spec);
 }
 
 /// Adds five-minute tolerations of not-ready and unreachable nodes, unless the pod already tolerates those taints.
 fn add_default_tolerations(spec: &mut Value) {
-    let known: Vec<String> =
+    let tolerated_keys: Vec<String> =
         list(spec, "/tolerations").iter().map(|toleration| text(toleration, "/key").to_owned()).collect();
-    let everything = list(spec, "/tolerations").iter().any(|toleration| {
+    let tolerates_all = list(spec, "/tolerations").iter().any(|toleration| {
         text(toleration, "/key").is_empty() && matches!(text(toleration, "/effect"), "" | "NoExecute")
     });
     let missing: Vec<Value> = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"]
         .into_iter()
-        .filter(|key| !everything && !known.iter().any(|have| have == key))
+        .filter(|key| !tolerates_all && !tolerated_keys.iter().any(|tolerated| tolerated == key))
         .map(|key| json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}))
         .collect();
     if !missing.is_empty() {
@@ -182,14 +183,14 @@ fn add_default_tolerations(spec: &mut Value) {
 /// field takes precedence.
 fn sync_addresses(pod: &mut Value, single: &str, plural: &str) {
     let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) else { return };
-    let one = status.get(single).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let address = status.get(single).and_then(Value::as_str).unwrap_or_default().to_owned();
     let first =
         status.get(plural).and_then(|list| list.pointer("/0/ip")).and_then(Value::as_str).unwrap_or_default();
-    if one.is_empty() && !first.is_empty() {
+    if address.is_empty() && !first.is_empty() {
         let first = json!(first);
         status.insert(single.to_owned(), first);
-    } else if !one.is_empty() && one != first {
-        status.insert(plural.to_owned(), json!([{"ip": one}]));
+    } else if !address.is_empty() && address != first {
+        status.insert(plural.to_owned(), json!([{"ip": address}]));
     }
 }
 
@@ -226,7 +227,7 @@ fn spec_update_faults(new: &Value, old: &Value) -> FieldErrors {
             return faults;
         }
     }
-    if let Some(fault) = deadline_change(spec, before) {
+    if let Some(fault) = deadline_fault(spec, before) {
         faults.push(fault);
         return faults;
     }
@@ -237,15 +238,18 @@ fn spec_update_faults(new: &Value, old: &Value) -> FieldErrors {
             faults.push(errors::forbidden(path.child("schedulingGates").index(at).child("name"), why));
         }
     }
-    let timeless = |toleration: &Value| {
+    let without_seconds = |toleration: &Value| {
         let mut toleration = toleration.clone();
         if let Some(fields) = toleration.as_object_mut() {
             fields.remove("tolerationSeconds");
         }
         toleration
     };
-    let now: HashSet<Value> = list(spec, "/tolerations").iter().map(timeless).collect();
-    if !list(before, "/tolerations").iter().all(|toleration| now.contains(&timeless(toleration))) {
+    let new_tolerations: HashSet<Value> = list(spec, "/tolerations").iter().map(without_seconds).collect();
+    if !list(before, "/tolerations")
+        .iter()
+        .all(|toleration| new_tolerations.contains(&without_seconds(toleration)))
+    {
         let why = "existing toleration can not be modified except its tolerationSeconds";
         faults.push(errors::forbidden("spec.tolerations", why));
     }
@@ -271,12 +275,12 @@ fn spec_update_faults(new: &Value, old: &Value) -> FieldErrors {
 }
 
 /// `activeDeadlineSeconds` may only be set or reduced.
-fn deadline_change(spec: &Value, before: &Value) -> Option<FieldError> {
+fn deadline_fault(spec: &Value, before: &Value) -> Option<FieldError> {
     let deadline = |spec: &Value| spec.get("activeDeadlineSeconds").and_then(Value::as_i64);
     let path = Path::root("spec").child("activeDeadlineSeconds");
     match (deadline(spec), deadline(before)) {
-        (Some(now), Some(earlier)) if now > earlier => {
-            Some(errors::invalid(path, now, "must be less than or equal to previous value"))
+        (Some(new_deadline), Some(old_deadline)) if new_deadline > old_deadline => {
+            Some(errors::invalid(path, new_deadline, "must be less than or equal to previous value"))
         }
         (None, Some(_)) => {
             let why = "must not update from a positive integer to nil value";
@@ -290,7 +294,7 @@ fn deadline_change(spec: &Value, before: &Value) -> Option<FieldError> {
 const DELETION_COST_POINTER: &str = "/metadata/annotations/controller.kubernetes.io~1pod-deletion-cost";
 
 /// Validates that the deletion cost is a 32-bit integer in canonical form.
-fn cost_faults(pod: &Value) -> FieldErrors {
+fn deletion_cost_faults(pod: &Value) -> FieldErrors {
     let cost = text(pod, DELETION_COST_POINTER);
     let canonical = cost.parse::<i32>().is_ok_and(|number| number.to_string() == cost);
     if cost.is_empty() || canonical {
@@ -320,7 +324,7 @@ mod tests {
         json!({"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}]}))]
     #[case::single_wins(json!({"podIP": "10.0.0.2", "podIPs": [{"ip": "10.0.0.1"}]}),
         json!({"podIP": "10.0.0.2", "podIPs": [{"ip": "10.0.0.2"}]}))]
-    fn addresses(#[case] before: Value, #[case] after: Value) {
+    fn defaulting_keeps_pod_ip_and_pod_ips_consistent(#[case] before: Value, #[case] after: Value) {
         let mut object = pod(&before);
         Pod.default(&mut object);
         assert_eq!(object["status"], after);
@@ -331,7 +335,11 @@ mod tests {
     #[case::requested(json!({"phase": "Running"}), Some(5), 5)]
     #[case::negative(json!({"phase": "Running"}), Some(-1), 1)]
     #[case::ended(json!({"phase": "Succeeded"}), Some(5), 0)]
-    fn grace(#[case] status: Value, #[case] requested: Option<i64>, #[case] seconds: i64) {
+    fn the_grace_period_depends_on_the_request_and_the_phase(
+        #[case] status: Value,
+        #[case] requested: Option<i64>,
+        #[case] seconds: i64,
+    ) {
         assert_eq!(Pod.grace_seconds(&pod(&status), requested), Some(seconds));
     }
 
@@ -396,9 +404,12 @@ mod tests {
     #[case("+1", false)]
     #[case("01", false)]
     #[case("2147483648", false)]
-    fn the_deletion_cost_must_be_a_canonical_integer(#[case] cost: &str, #[case] fine: bool) {
+    fn the_deletion_cost_must_be_a_canonical_integer(#[case] cost: &str, #[case] is_valid: bool) {
         let annotations = json!({"controller.kubernetes.io/pod-deletion-cost": cost});
-        assert_eq!(cost_faults(&json!({"metadata": {"annotations": annotations}})).is_empty(), fine);
+        assert_eq!(
+            deletion_cost_faults(&json!({"metadata": {"annotations": annotations}})).is_empty(),
+            is_valid
+        );
     }
 
     #[test]
@@ -423,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn only_images_and_a_few_others_may_change() {
+    fn update_may_change_the_image_and_deadline_but_not_the_node() {
         let mut old = pod(&json!({}));
         Pod.default(&mut old);
         let mut new = old.clone();

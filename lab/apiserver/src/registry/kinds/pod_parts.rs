@@ -38,8 +38,8 @@ pub(super) fn ephemeral_faults(new: &Value, old: &Value) -> FieldErrors {
     let mut faults = FieldErrors::new();
     let others = list(new, "/spec/containers").iter().chain(list(new, "/spec/initContainers"));
     let mut seen: HashSet<&str> = others.map(|container| text(container, "/name")).collect();
-    let (added, before) = (list(new, "/spec/ephemeralContainers"), list(old, "/spec/ephemeralContainers"));
-    for (at, container) in added.iter().enumerate() {
+    let (after, before) = (list(new, "/spec/ephemeralContainers"), list(old, "/spec/ephemeralContainers"));
+    for (at, container) in after.iter().enumerate() {
         let path = path.index(at);
         let name = text(container, "/name");
         if name.is_empty() {
@@ -60,11 +60,11 @@ pub(super) fn ephemeral_faults(new: &Value, old: &Value) -> FieldErrors {
             }
         }
     }
-    for known in before {
-        let name = text(known, "/name");
-        let why = match added.iter().find(|container| text(container, "/name") == name) {
+    for existing in before {
+        let name = text(existing, "/name");
+        let why = match after.iter().find(|container| text(container, "/name") == name) {
             None => format!("existing ephemeral containers {name:?} may not be removed"),
-            Some(container) if container != known => {
+            Some(container) if container != existing => {
                 format!("existing ephemeral containers {name:?} may not be changed")
             }
             Some(_) => continue,
@@ -104,7 +104,10 @@ mod tests {
         &["spec.ephemeralContainers[1].name: Duplicate value: \"c\"", "spec.ephemeralContainers[1].image: Required value",
           "spec.ephemeralContainers[2].name: Required value",
           "spec.ephemeralContainers[2].ports: Forbidden: cannot be set for an Ephemeral Container"])]
-    fn ephemeral_containers(#[case] containers: Value, #[case] expected: &[&str]) {
+    fn ephemeral_containers_can_be_added_but_not_changed_or_removed(
+        #[case] containers: Value,
+        #[case] expected: &[&str],
+    ) {
         let old = pod();
         let mut new = json!({"spec": {"nodeName": "other", "ephemeralContainers": containers}});
         take_ephemeral(&mut new, &old);

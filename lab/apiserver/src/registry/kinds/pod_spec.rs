@@ -45,7 +45,7 @@ fn default_container(container: &mut Value, host_network: bool) {
     if !container.is_object() {
         return;
     }
-    let pull = if names_a_version(text(container, "/image")) { "IfNotPresent" } else { "Always" };
+    let pull = if has_pinned_version(text(container, "/image")) { "IfNotPresent" } else { "Always" };
     default_texts(
         container,
         [
@@ -75,7 +75,7 @@ fn default_container(container: &mut Value, host_network: bool) {
 }
 
 /// Whether the image has a digest or a tag other than `latest`.
-fn names_a_version(image: &str) -> bool {
+fn has_pinned_version(image: &str) -> bool {
     let name = image.rsplit('/').next().unwrap_or_default();
     match (name.contains('@'), name.split_once(':')) {
         (true, _) => true,
@@ -138,7 +138,7 @@ fn default_volume(volume: &mut Value) {
 /// The quality of service class: `Guaranteed`, `Burstable` or `BestEffort`. It is computed from the CPU and memory requests and
 /// limits of all containers.
 pub(super) fn qos_class(pod: &Value) -> &'static str {
-    let mut any = false;
+    let mut has_resources = false;
     let mut guaranteed = true;
     let containers = list(pod, "/spec/containers").iter().chain(list(pod, "/spec/initContainers"));
     for container in containers {
@@ -147,11 +147,11 @@ pub(super) fn qos_class(pod: &Value) -> &'static str {
                 container.pointer(&format!("/resources/{of}/{resource}")).filter(|amount| !is_zero(amount))
             };
             let (limit, request) = (amount("limits"), amount("requests"));
-            any |= limit.is_some() || request.is_some();
+            has_resources |= limit.is_some() || request.is_some();
             guaranteed &= limit.is_some() && (request.is_none() || request == limit);
         }
     }
-    match (any, guaranteed) {
+    match (has_resources, guaranteed) {
         (false, _) => "BestEffort",
         (true, true) => "Guaranteed",
         (true, false) => "Burstable",
@@ -191,8 +191,11 @@ mod tests {
     #[case("host:5000/app", false)]
     #[case("host:5000/app:1.2", true)]
     #[case("app@sha256:00", true)]
-    fn image_versions(#[case] image: &str, #[case] versioned: bool) {
-        assert_eq!(names_a_version(image), versioned);
+    fn an_image_is_pinned_by_a_digest_or_a_tag_other_than_latest(
+        #[case] image: &str,
+        #[case] versioned: bool,
+    ) {
+        assert_eq!(has_pinned_version(image), versioned);
     }
 
     #[rstest]
@@ -200,7 +203,7 @@ mod tests {
     #[case(json!({"requests": {"cpu": "1"}}), "Burstable")]
     #[case(json!({"limits": {"cpu": "1", "memory": "1Gi"}}), "Guaranteed")]
     #[case(json!({"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1"}}), "Burstable")]
-    fn qos(#[case] resources: Value, #[case] class: &str) {
+    fn the_qos_class_depends_on_requests_and_limits(#[case] resources: Value, #[case] class: &str) {
         assert_eq!(qos_class(&json!({"spec": {"containers": [{"resources": resources}]}})), class);
     }
 

@@ -82,7 +82,7 @@ mod tests {
           "status.conditions[1].observedGeneration: Invalid value: -1: must be a non-negative integer",
           "status.observedGeneration: Invalid value: -2: must be a non-negative integer"])]
     #[case(json!({"nominatedNodeName": "A b"}), &["status.nominatedNodeName: Invalid value: \"A b\""])]
-    fn statuses(#[case] status: Value, #[case] expected: &[&str]) {
+    fn invalid_statuses_are_rejected(#[case] status: Value, #[case] expected: &[&str]) {
         let found: Vec<String> = faults(&json!({"status": status})).iter().map(ToString::to_string).collect();
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {

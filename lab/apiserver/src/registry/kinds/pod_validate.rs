@@ -30,9 +30,9 @@ pub(super) fn spec_faults(spec: &Value, path: &Path, of: SpecOf) -> FieldErrors 
     if flag(spec, "/hostNetwork") {
         host_port_faults(spec, path, of, &mut faults);
     }
-    one_of(spec, path, "restartPolicy", &["Always", "OnFailure", "Never"], &mut faults);
+    enum_faults(spec, path, "restartPolicy", &["Always", "OnFailure", "Never"], &mut faults);
     let policies = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
-    one_of(spec, path, "dnsPolicy", &policies, &mut faults);
+    enum_faults(spec, path, "dnsPolicy", &policies, &mut faults);
     gate_faults(spec, path, &mut faults);
     for (field, rule) in [
         ("serviceAccountName", names::dns_subdomain as fn(&str) -> Vec<String>),
@@ -49,7 +49,7 @@ pub(super) fn spec_faults(spec: &Value, path: &Path, of: SpecOf) -> FieldErrors 
     for field in ["hostname", "subdomain"] {
         named(text(spec, &format!("/{field}")), &path.child(field), names::dns_label, &mut faults);
     }
-    override_faults(spec, &path.child("hostnameOverride"), &mut faults);
+    hostname_override_faults(spec, &path.child("hostnameOverride"), &mut faults);
     toleration_faults(list(spec, "/tolerations"), &path.child("tolerations"), &mut faults);
     named(
         text(spec, "/priorityClassName"),
@@ -67,7 +67,7 @@ pub(super) fn spec_faults(spec: &Value, path: &Path, of: SpecOf) -> FieldErrors 
 const MAX_HOSTNAME: usize = 64;
 
 /// Validates `hostnameOverride`.
-fn override_faults(spec: &Value, path: &Path, faults: &mut FieldErrors) {
+fn hostname_override_faults(spec: &Value, path: &Path, faults: &mut FieldErrors) {
     let name = text(spec, "/hostnameOverride");
     if name.is_empty() {
         return;
@@ -76,8 +76,10 @@ fn override_faults(spec: &Value, path: &Path, faults: &mut FieldErrors) {
     if name.len() > MAX_HOSTNAME {
         faults.push(errors::too_long(path, MAX_HOSTNAME));
     }
-    for (flagged, field) in [("/setHostnameAsFQDN", "setHostnameAsFQDN"), ("/hostNetwork", "hostNetwork")] {
-        if flag(spec, flagged) {
+    for (flag_pointer, field) in
+        [("/setHostnameAsFQDN", "setHostnameAsFQDN"), ("/hostNetwork", "hostNetwork")]
+    {
+        if flag(spec, flag_pointer) {
             let why = format!("may not be specified when {field} is true");
             faults.push(errors::forbidden(path, why));
         }
@@ -99,7 +101,7 @@ fn named(name: &str, path: &Path, rule: fn(&str) -> Vec<String>, faults: &mut Fi
     }
 }
 
-fn one_of(spec: &Value, path: &Path, field: &str, allowed: &[&str], faults: &mut FieldErrors) {
+fn enum_faults(spec: &Value, path: &Path, field: &str, allowed: &[&str], faults: &mut FieldErrors) {
     let path = path.child(field);
     match text(spec, &format!("/{field}")) {
         "" => faults.push(errors::required(path, "")),
@@ -153,7 +155,7 @@ fn init_container_faults(spec: &Value, path: &Path, volumes: &HashSet<&str>, fau
     let path = path.child("initContainers");
     let mut seen: HashSet<&str> = list(spec, "/containers").iter().map(|c| text(c, "/name")).collect();
     for (at, container) in list(spec, "/initContainers").iter().enumerate() {
-        let whole = &path;
+        let list_path = &path;
         let path = path.index(at);
         common_faults(container, &path, volumes, faults);
         restart_faults(container, &path, faults);
@@ -164,7 +166,7 @@ fn init_container_faults(spec: &Value, path: &Path, volumes: &HashSet<&str>, fau
             seen.insert(name);
         }
         // Init containers run one at a time, so each is checked separately.
-        host_port_conflicts(std::slice::from_ref(container), whole, at, faults);
+        host_port_conflicts(std::slice::from_ref(container), list_path, at, faults);
         if text(container, "/restartPolicy") == "Always" {
             continue;
         }
@@ -187,7 +189,7 @@ fn common_faults(container: &Value, path: &Path, volumes: &HashSet<&str>, faults
     if text(container, "/image").is_empty() {
         faults.push(errors::required(path.child("image"), ""));
     }
-    one_of(container, path, "terminationMessagePolicy", &["File", "FallbackToLogsOnError"], faults);
+    enum_faults(container, path, "terminationMessagePolicy", &["File", "FallbackToLogsOnError"], faults);
     port_faults(list(container, "/ports"), &path.child("ports"), faults);
     for (at, variable) in list(container, "/env").iter().enumerate() {
         let path = path.child("env").index(at).child("name");
@@ -200,7 +202,7 @@ fn common_faults(container: &Value, path: &Path, volumes: &HashSet<&str>, faults
         }
     }
     mount_faults(list(container, "/volumeMounts"), &path.child("volumeMounts"), volumes, faults);
-    one_of(container, path, "imagePullPolicy", &["Always", "IfNotPresent", "Never"], faults);
+    enum_faults(container, path, "imagePullPolicy", &["Always", "IfNotPresent", "Never"], faults);
 }
 
 fn port_faults(ports: &[Value], path: &Path, faults: &mut FieldErrors) {
@@ -209,26 +211,26 @@ fn port_faults(ports: &[Value], path: &Path, faults: &mut FieldErrors) {
         let path = path.index(at);
         let name = text(port, "/name");
         if !name.is_empty() {
-            let wrong = names::port_name(name);
-            if wrong.is_empty() && !seen.insert(name) {
+            let reasons = names::port_name(name);
+            if reasons.is_empty() && !seen.insert(name) {
                 faults.push(errors::duplicate(path.child("name"), name));
             }
-            faults.extend(wrong.into_iter().map(|why| errors::invalid(path.child("name"), name, why)));
+            faults.extend(reasons.into_iter().map(|why| errors::invalid(path.child("name"), name, why)));
         }
-        let within = |field: &str, faults: &mut FieldErrors| {
+        let check_port_range = |field: &str, faults: &mut FieldErrors| {
             let port = number(port, field);
-            let wrong = names::port_number(i32::try_from(port).unwrap_or(i32::MAX));
-            faults.extend(wrong.into_iter().map(|why| errors::invalid(path.child(field), port, why)));
+            let reasons = names::port_number(i32::try_from(port).unwrap_or(i32::MAX));
+            faults.extend(reasons.into_iter().map(|why| errors::invalid(path.child(field), port, why)));
         };
         if number(port, "containerPort") == 0 {
             faults.push(errors::required(path.child("containerPort"), ""));
         } else {
-            within("containerPort", faults);
+            check_port_range("containerPort", faults);
         }
         if number(port, "hostPort") != 0 {
-            within("hostPort", faults);
+            check_port_range("hostPort", faults);
         }
-        one_of(port, &path, "protocol", &["SCTP", "TCP", "UDP"], faults);
+        enum_faults(port, &path, "protocol", &["SCTP", "TCP", "UDP"], faults);
     }
 }
 
@@ -236,18 +238,18 @@ fn mount_faults(mounts: &[Value], path: &Path, volumes: &HashSet<&str>, faults: 
     let mut seen = HashSet::new();
     for (at, mount) in mounts.iter().enumerate() {
         let path = path.index(at);
-        let (name, place) = (text(mount, "/name"), text(mount, "/mountPath"));
+        let (name, mount_path) = (text(mount, "/name"), text(mount, "/mountPath"));
         if name.is_empty() {
             faults.push(errors::required(path.child("name"), ""));
         }
         if !volumes.contains(name) {
             faults.push(errors::not_found(path.child("name"), name));
         }
-        if place.is_empty() {
+        if mount_path.is_empty() {
             faults.push(errors::required(path.child("mountPath"), ""));
         }
-        if !seen.insert(place) {
-            faults.push(errors::invalid(path.child("mountPath"), place, "must be unique"));
+        if !seen.insert(mount_path) {
+            faults.push(errors::invalid(path.child("mountPath"), mount_path, "must be unique"));
         }
     }
 }
@@ -282,10 +284,10 @@ fn host_port_conflicts(containers: &[Value], path: &Path, first: usize, faults: 
             if host_port == 0 {
                 continue;
             }
-            let taken = format!("{}/{}/{host_port}", text(port, "/protocol"), text(port, "/hostIP"));
-            if !seen.insert(taken.clone()) {
+            let host_port_key = format!("{}/{}/{host_port}", text(port, "/protocol"), text(port, "/hostIP"));
+            if !seen.insert(host_port_key.clone()) {
                 let path = path.index(first + at).child("ports").index(nth).child("hostPort");
-                faults.push(errors::duplicate(path, taken));
+                faults.push(errors::duplicate(path, host_port_key));
             }
         }
     }
@@ -295,8 +297,8 @@ fn host_port_conflicts(containers: &[Value], path: &Path, first: usize, faults: 
 fn host_port_faults(spec: &Value, path: &Path, of: SpecOf, faults: &mut FieldErrors) {
     for (at, container) in list(spec, "/containers").iter().enumerate() {
         for (nth, port) in list(container, "/ports").iter().enumerate() {
-            let (host, own) = (number(port, "hostPort"), number(port, "containerPort"));
-            if (of == SpecOf::Pod || host != 0) && host != own {
+            let (host, container_port) = (number(port, "hostPort"), number(port, "containerPort"));
+            if (of == SpecOf::Pod || host != 0) && host != container_port {
                 let path = path.child("containers").index(at).child("ports").index(nth).child("hostPort");
                 let why = "must match `containerPort` when `hostNetwork` is true";
                 faults.push(errors::invalid(path, host, why));
@@ -333,16 +335,16 @@ fn toleration_faults(tolerations: &[Value], path: &Path, faults: &mut FieldError
                 "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
             faults.push(errors::invalid(path.child("operator"), BadValue::named(operator), why));
         }
-        let limited = toleration.get("tolerationSeconds").is_some_and(|seconds| !seconds.is_null());
-        if limited && effect != "NoExecute" {
+        let has_seconds = toleration.get("tolerationSeconds").is_some_and(|seconds| !seconds.is_null());
+        if has_seconds && effect != "NoExecute" {
             let why = "effect must be 'NoExecute' when `tolerationSeconds` is set";
             faults.push(errors::invalid(path.child("effect"), BadValue::named(effect), why));
         }
         match operator {
             "" | "Equal" => {
-                let wrong = names::label_value(value);
-                if !wrong.is_empty() {
-                    faults.push(errors::invalid(path.child("operator"), value, wrong.join(";")));
+                let reasons = names::label_value(value);
+                if !reasons.is_empty() {
+                    faults.push(errors::invalid(path.child("operator"), value, reasons.join(";")));
                 }
             }
             "Exists" if value.is_empty() => {}
@@ -391,7 +393,7 @@ mod tests {
     use super::super::pod_spec::default_pod_spec;
     use super::*;
 
-    fn found(change: &Value, of: SpecOf) -> Vec<String> {
+    fn messages_for(change: &Value, of: SpecOf) -> Vec<String> {
         let mut spec = json!({"containers": [{"name": "c", "image": "i"}]});
         for (field, value) in change.as_object().unwrap() {
             spec[field] = value.clone();
@@ -455,7 +457,7 @@ mod tests {
         &["spec.containers[0].ports[0].hostPort: Invalid value: 81: must match `containerPort` when `hostNetwork` is true"])]
     #[case(json!({"activeDeadlineSeconds": 0}), &["spec.activeDeadlineSeconds: Invalid value: 0"])]
     fn invalid_pod_specs_are_rejected(#[case] change: Value, #[case] expected: &[&str]) {
-        let found = found(&change, SpecOf::Pod);
+        let found = messages_for(&change, SpecOf::Pod);
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.starts_with(expected), "{found}\n{expected}");
@@ -467,6 +469,6 @@ mod tests {
         let change = json!({
             "hostNetwork": true, "containers": [{"name": "c", "image": " i", "ports": [{"containerPort": 80}]}],
         });
-        assert_eq!(found(&change, SpecOf::Template), Vec::<String>::new());
+        assert_eq!(messages_for(&change, SpecOf::Template), Vec::<String>::new());
     }
 }

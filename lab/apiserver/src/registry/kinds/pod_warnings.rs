@@ -12,21 +12,21 @@ use super::fields::{list, text};
 /// Texts for `Warning` headers about the spec at `path`.
 pub(super) fn spec_warnings(spec: &Value, path: &Path) -> Vec<String> {
     let mut warnings = Vec::new();
-    repeated(spec, path, ("hostAliases", "ip"), &mut warnings);
-    repeated(spec, path, ("imagePullSecrets", "name"), &mut warnings);
+    duplicate_warnings(spec, path, ("hostAliases", "ip"), &mut warnings);
+    duplicate_warnings(spec, path, ("imagePullSecrets", "name"), &mut warnings);
     let containers = containers(spec, path);
     for (container, path) in &containers {
-        hidden_variables(container, path, &mut warnings);
+        duplicate_env_warnings(container, path, &mut warnings);
     }
     port_warnings(&containers, &mut warnings);
     port_name_warnings(&containers, &mut warnings);
-    ignored_placement(spec, path, &mut warnings);
+    ignored_scheduling_warnings(spec, path, &mut warnings);
     warnings
 }
 
 /// Warns about scheduling fields that the lab ignores. Upstream has no such warnings. They matter because the node of a pod
 /// determines the pod's topology hints.
-fn ignored_placement(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
+fn ignored_scheduling_warnings(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
     for field in [
         "topologySpreadConstraints",
         "affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution",
@@ -53,7 +53,7 @@ fn containers<'a>(spec: &'a Value, path: &Path) -> Vec<(&'a Value, Path)> {
     kinds.into_iter().flat_map(of_kind).collect()
 }
 
-fn repeated(spec: &Value, path: &Path, (items, field): (&str, &str), warnings: &mut Vec<String>) {
+fn duplicate_warnings(spec: &Value, path: &Path, (items, field): (&str, &str), warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for (at, item) in list(spec, &format!("/{items}")).iter().enumerate() {
         let value = text(item, &format!("/{field}"));
@@ -64,7 +64,7 @@ fn repeated(spec: &Value, path: &Path, (items, field): (&str, &str), warnings: &
     }
 }
 
-fn hidden_variables(container: &Value, path: &Path, warnings: &mut Vec<String>) {
+fn duplicate_env_warnings(container: &Value, path: &Path, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for (at, variable) in list(container, "/env").iter().enumerate() {
         let (name, value) = (text(variable, "/name"), text(variable, "/value"));
@@ -73,8 +73,8 @@ fn hidden_variables(container: &Value, path: &Path, warnings: &mut Vec<String>) 
         }
         // A repeated variable gets no warning if its value extends the earlier value through `$(NAME)`.
         let reference = format!("$({name})");
-        let elsewhere = variable.get("valueFrom").is_some_and(|from| !from.is_null());
-        if elsewhere || value == reference || !value.contains(&reference) {
+        let has_value_from = variable.get("valueFrom").is_some_and(|from| !from.is_null());
+        if has_value_from || value == reference || !value.contains(&reference) {
             let path = path.child("env").index(at);
             warnings.push(format!(
                 "{path}: hides previous definition of {name:?}, which may be dropped when using apply"

@@ -12,11 +12,11 @@ use crate::registry::strategy::{Strategy, Subresource};
 pub struct ReplicaSet;
 
 /// The numeric fields of the status.
-const STATUS: [&str; 5] =
+const NUMERIC_STATUS_FIELDS: [&str; 5] =
     ["replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas", "observedGeneration"];
 
 /// The status fields that count a subset of the replicas.
-const COUNTS: [&str; 3] = ["fullyLabeledReplicas", "readyReplicas", "availableReplicas"];
+const REPLICA_COUNTS: [&str; 3] = ["fullyLabeledReplicas", "readyReplicas", "availableReplicas"];
 
 impl Strategy for ReplicaSet {
     fn default(&self, obj: &mut Value) {
@@ -48,6 +48,6 @@ impl Strategy for ReplicaSet {
     }
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
-        workload::update_faults(new, old, sub, &STATUS, &COUNTS)
+        workload::update_faults(new, old, sub, &NUMERIC_STATUS_FIELDS, &REPLICA_COUNTS)
     }
 }

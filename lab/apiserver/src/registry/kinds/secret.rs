@@ -24,7 +24,7 @@ pub struct Secret;
 
 impl Strategy for Secret {
     fn default(&self, obj: &mut Value) {
-        take_string_data(obj);
+        merge_string_data(obj);
         if text(obj, "/type").is_empty() {
             obj["type"] = json!("Opaque");
         }
@@ -61,7 +61,7 @@ impl Strategy for Secret {
 }
 
 /// Merges `stringData` into `data`, overwriting existing keys.
-fn take_string_data(obj: &mut Value) {
+fn merge_string_data(obj: &mut Value) {
     let Some(Value::Object(texts)) = obj.as_object_mut().and_then(|obj| obj.remove("stringData")) else {
         return;
     };
@@ -104,8 +104,8 @@ fn data_faults(obj: &Value) -> FieldErrors {
     let mut faults = FieldErrors::new();
     let mut size = 0;
     for (key, value) in data(obj) {
-        let wrong = config_map_key(key).into_iter();
-        faults.extend(wrong.map(|why| errors::invalid(path.key(key), key.as_str(), why)));
+        let reasons = config_map_key(key).into_iter();
+        faults.extend(reasons.map(|why| errors::invalid(path.key(key), key.as_str(), why)));
         size += decoded_length(value);
     }
     if size > MAX_SIZE {
@@ -183,8 +183,8 @@ fn tls_warning(obj: &Value) -> Option<String> {
         let text = bytes(value(obj, key).unwrap_or_default());
         String::from_utf8_lossy(&text).contains("-----BEGIN ")
     };
-    let place = [("tls.crt", "certificate"), ("tls.key", "key")].into_iter().find(|(key, _)| !is_pem(key));
-    place.map(|(_, what)| format!("tls: failed to find any PEM data in {what} input"))
+    let not_pem = [("tls.crt", "certificate"), ("tls.key", "key")].into_iter().find(|(key, _)| !is_pem(key));
+    not_pem.map(|(_, what)| format!("tls: failed to find any PEM data in {what} input"))
 }
 
 #[cfg(test)]

@@ -65,7 +65,7 @@ impl Strategy for Service {
                 })?;
             }
             if !exists {
-                allocations = to_log(new, None, &requested, tx, ctx);
+                allocations = allocations_to_log(new, None, &requested, tx, ctx);
                 warnings.extend(pool_warnings(new, None, &requested, tx, ctx));
                 warnings.extend(
                     tx.index()
@@ -127,7 +127,7 @@ impl Strategy for Service {
                         service_log::log_rejection(new, &requested, error);
                     }
                 })?;
-                allocations = to_log(new, Some(old), &requested, tx, ctx);
+                allocations = allocations_to_log(new, Some(old), &requested, tx, ctx);
                 warnings.extend(pool_warnings(new, Some(old), &requested, tx, ctx));
                 Ok(())
             },
@@ -202,7 +202,7 @@ fn allocate(
     let mut source = TrackingSource::new(Chooser::new(&services.live.pools, new, &labels, now(), &mut rng));
     let planned = services.live.ledger.plan_create_from(new, &mut source, options);
     if !exists {
-        count(services, &explicit, &planned, source.exhausted(), begun, ctx);
+        record_metrics(services, &explicit, &planned, source.exhausted(), begun, ctx);
     }
     let plan = planned.map_err(|error| {
         if exists {
@@ -240,7 +240,7 @@ fn reallocate(
         Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old)),
     );
     let planned = services.live.ledger.plan_update_from(old, new, &mut source, PlanOptions::default());
-    count(services, &explicit, &planned, source.exhausted(), begun, ctx);
+    record_metrics(services, &explicit, &planned, source.exhausted(), begun, ctx);
     let plan = planned.map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
     let mut released = stage_addresses(&plan, tx, ctx)?;
     released.extend(stage_ports(Some(old), Some(new), tx, ctx)?);
@@ -268,7 +268,7 @@ fn release(
 
 /// Updates the metrics of allocations and their errors. As in upstream, an allocation is counted even if the request fails later. A
 /// dry run is not counted.
-fn count(
+fn record_metrics(
     services: &ServiceIndex,
     explicit: &ExplicitValues,
     planned: &Result<Plan, PlanError>,
@@ -286,7 +286,7 @@ fn count(
 
 /// Returns the allocations to log if the Service turns out to be valid. With `--allocation=reconcile` the list is empty, because the
 /// allocation controller logs the allocations.
-fn to_log(
+fn allocations_to_log(
     new: &ServiceObject,
     old: Option<&ServiceObject>,
     requested: &[pools::Value],
@@ -389,14 +389,14 @@ pub(super) fn stage_ports(
 ) -> Result<Released, ApiError> {
     let Some(id) = ctx.registry.id(crds::GROUP, nodeport::RESOURCE) else { return Ok(Released::new()) };
     let per_protocol = tx.index().services.live.ledger.ports.sharing() == PortSharing::PerProtocol;
-    let of = |service: Option<&ServiceObject>| {
+    let node_ports_of = |service: Option<&ServiceObject>| {
         service.map(|service| crds::nodeport::of_service(service, per_protocol)).unwrap_or_default()
     };
-    let (before, after) = (of(old), of(new));
+    let (before, after) = (node_ports_of(old), node_ports_of(new));
     let mut released = Released::new();
     for (name, spec) in before.iter().filter(|(name, _)| !after.contains_key(*name)) {
-        let Some(held) = tx.get(id, "", name) else { continue };
-        let object: Value = serde_json::from_slice(&held.body).unwrap_or_default();
+        let Some(record) = tx.get(id, "", name) else { continue };
+        let object: Value = serde_json::from_slice(&record.body).unwrap_or_default();
         if nodeport::belongs_to(&object, &spec.parent_ref)
             && !tx.index().services.is_left_to_controller(&object)
         {
@@ -412,15 +412,16 @@ pub(super) fn stage_ports(
         return Ok(released);
     }
     for (name, spec) in &after {
-        let held = tx.get(id, "", name).map(|held| serde_json::from_slice(&held.body).unwrap_or_default());
-        let object = match held {
-            Some(held)
-                if before.get(name) == Some(spec) || !nodeport::belongs_to(&held, &spec.parent_ref) =>
+        let record =
+            tx.get(id, "", name).map(|record| serde_json::from_slice(&record.body).unwrap_or_default());
+        let object = match record {
+            Some(record)
+                if before.get(name) == Some(spec) || !nodeport::belongs_to(&record, &spec.parent_ref) =>
             {
                 continue;
             }
-            Some(held) if nodeport::has_spec(&held, spec) => continue,
-            held => nodeport::object(name, spec, held, ctx.now),
+            Some(record) if nodeport::has_spec(&record, spec) => continue,
+            record => nodeport::object(name, spec, record, ctx.now),
         };
         tx.put(id, object).map_err(ApiError::from)?;
     }
@@ -440,8 +441,8 @@ pub(super) fn stage_addresses(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -
     let mut released = Released::new();
     for address in &plan.release_addresses {
         let key = address.to_string();
-        let Some(held) = tx.get(id, "", &key) else { continue };
-        let object: Value = serde_json::from_slice(&held.body).unwrap_or_default();
+        let Some(record) = tx.get(id, "", &key) else { continue };
+        let object: Value = serde_json::from_slice(&record.body).unwrap_or_default();
         if ipaddress::belongs_to(&object, namespace, name)
             && !tx.index().services.is_left_to_controller(&object)
         {

@@ -10,7 +10,7 @@ use crate::registry::testing::{Lab, lab, reload};
 use crate::repair;
 
 const RANGES: [&str; 2] = ["10.97.0.0/28", "fd00:97::/124"];
-const NET: &str = "networking.k8s.io";
+const NETWORKING: &str = "networking.k8s.io";
 
 /// One request of a user.
 #[derive(Clone, Debug)]
@@ -75,7 +75,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn take(lab: &Lab, step: &Step) {
+fn apply_step(lab: &Lab, step: &Step) {
     match step {
         Step::Create { name, spec } => {
             let object =
@@ -105,8 +105,8 @@ fn take(lab: &Lab, step: &Step) {
             }
         }
         Step::DeleteAddress { at } => {
-            if let Some(name) = lab.names(NET, "ipaddresses").get(*at) {
-                lab.delete((NET, "ipaddresses", "", name));
+            if let Some(name) = lab.names(NETWORKING, "ipaddresses").get(*at) {
+                lab.delete((NETWORKING, "ipaddresses", "", name));
             }
         }
         Step::Repair => {
@@ -116,7 +116,7 @@ fn take(lab: &Lab, step: &Step) {
 }
 
 /// Returns the cluster IPs and node ports of all Services, with one entry for each Service that uses a value.
-fn used(lab: &Lab) -> (Vec<String>, Vec<i64>) {
+fn used_values(lab: &Lab) -> (Vec<String>, Vec<i64>) {
     let (mut addresses, mut ports) = (Vec::new(), Vec::new());
     for name in lab.names("", "services") {
         let service = lab.get("", "services", "default", &name).unwrap();
@@ -144,21 +144,21 @@ proptest! {
     #[test]
     fn services_and_their_allocations_agree(steps in proptest::collection::vec(step(), 1..40)) {
         let lab = lab(&RANGES);
-        let by_hand = steps.iter().any(|step| matches!(step, Step::DeleteAddress { .. }));
+        let deletes_ip_addresses = steps.iter().any(|step| matches!(step, Step::DeleteAddress { .. }));
         for step in &steps {
-            take(&lab, step);
+            apply_step(&lab, step);
         }
         let usage = lab.store.read(|view| view.index().services.usage());
         prop_assert_eq!(&reload(&lab, &RANGES), &usage);
-        let (addresses, ports) = used(&lab);
+        let (addresses, ports) = used_values(&lab);
         let distinct: BTreeSet<&i64> = ports.iter().collect();
         prop_assert_eq!(distinct.len(), ports.len(), "a port is used by two Services");
         prop_assert_eq!(usage.allocated_ports, ports.len() as u64);
-        if !by_hand {
+        if !deletes_ip_addresses {
             let distinct: BTreeSet<&String> = addresses.iter().collect();
             prop_assert_eq!(distinct.len(), addresses.len(), "an address is used by two Services");
-            let held: BTreeSet<String> = lab.names(NET, "ipaddresses").into_iter().collect();
-            prop_assert_eq!(held, addresses.into_iter().collect::<BTreeSet<_>>());
+            let recorded: BTreeSet<String> = lab.names(NETWORKING, "ipaddresses").into_iter().collect();
+            prop_assert_eq!(recorded, addresses.into_iter().collect::<BTreeSet<_>>());
             let found = repair::apply(&lab.store, &lab.registry, jiff::Timestamp::UNIX_EPOCH).unwrap();
             prop_assert_eq!(found, vec![]);
         }

@@ -33,9 +33,9 @@ pub(super) fn allocations(
         metadata.namespace.as_deref().unwrap_or_default(),
         metadata.name.as_deref().unwrap_or_default(),
     );
-    let held = old.map(values_of).unwrap_or_default();
+    let previous = old.map(values_of).unwrap_or_default();
     let mut added = values_of(new);
-    added.retain(|value| !held.contains(value));
+    added.retain(|value| !previous.contains(value));
     let policy = Policy { pools: &tracker.pools, ledger: &tracker.ledger, now: now() };
     let with_context = |description: pools::Allocated| Allocated {
         service: service.clone(),

@@ -15,7 +15,7 @@ use super::{meta, typed};
 const EARLY_VALIDATION_THRESHOLD: usize = 500;
 
 /// The lists and maps, other than the ports, that are expensive to validate.
-const BOUNDED: [&str; 7] = [
+const SIZE_LIMITED_FIELDS: [&str; 7] = [
     "spec/selector",
     "spec/clusterIPs",
     "spec/ipFamilies",
@@ -32,19 +32,19 @@ const METADATA: [&str; 5] = ["labels", "annotations", "finalizers", "ownerRefere
 ///
 /// A shorter list of errors is reported later, together with the allocation errors.
 pub(super) fn faults(obj: &Value) -> FieldErrors {
-    let ports = members(obj.pointer("/spec/ports"));
+    let ports = entry_count(obj.pointer("/spec/ports"));
     let mut faults = FieldErrors::new();
     if ports > service::MAX_PORTS {
         faults.push(errors::too_many(Path::root("spec").child("ports"), ports, service::MAX_PORTS));
     }
-    for field in BOUNDED {
-        let count = members(obj.pointer(&format!("/{field}")));
+    for field in SIZE_LIMITED_FIELDS {
+        let count = entry_count(obj.pointer(&format!("/{field}")));
         if count > service::MAX_PORTS {
             faults.push(errors::too_many(field.replace('/', "."), count, service::MAX_PORTS));
         }
     }
     let ingress = list(obj, "/status/loadBalancer/ingress");
-    let status_ports: usize = ingress.iter().map(|entry| members(entry.get("ports"))).sum();
+    let status_ports: usize = ingress.iter().map(|entry| entry_count(entry.get("ports"))).sum();
     if status_ports > service::MAX_PORTS {
         let path = Path::root("status").child("loadBalancer").child("ingress");
         faults.push(errors::too_many(path, status_ports, service::MAX_PORTS));
@@ -53,7 +53,7 @@ pub(super) fn faults(obj: &Value) -> FieldErrors {
         return faults;
     }
     let metadata: usize =
-        METADATA.iter().map(|field| members(obj.pointer(&format!("/metadata/{field}")))).sum();
+        METADATA.iter().map(|field| entry_count(obj.pointer(&format!("/metadata/{field}")))).sum();
     if metadata > EARLY_VALIDATION_THRESHOLD {
         let faults = meta::faults(obj, Naming::LABEL);
         if faults.is_cut() {
@@ -70,7 +70,7 @@ pub(super) fn faults(obj: &Value) -> FieldErrors {
 }
 
 /// Returns the number of entries in a list or a map.
-fn members(value: Option<&Value>) -> usize {
+fn entry_count(value: Option<&Value>) -> usize {
     match value {
         Some(Value::Array(items)) => items.len(),
         Some(Value::Object(fields)) => fields.len(),

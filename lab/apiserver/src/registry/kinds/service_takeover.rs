@@ -62,8 +62,8 @@ pub(crate) fn allocate_missing(stored: &Stored, tx: &mut Tx<'_>, ctx: &Context<'
             "the Service stays pending"
         );
     }
-    let held = values_of(&old);
-    let added: Vec<Value> = values_of(&new).into_iter().filter(|value| !held.contains(value)).collect();
+    let previous = values_of(&old);
+    let added: Vec<Value> = values_of(&new).into_iter().filter(|value| !previous.contains(value)).collect();
     if added.is_empty() {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use crate::registry::ledger_index::Usage;
 use crate::registry::strategy::Subresource;
 use crate::registry::testing::{Lab, lab};
 
-const NET: &str = "networking.k8s.io";
+const NETWORKING: &str = "networking.k8s.io";
 
 fn service(name: &str, spec: Value) -> Value {
     let mut spec = spec;
@@ -31,14 +31,14 @@ fn an_ip_address_is_created_and_deleted_with_its_service() {
     let created = lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.10"}))).unwrap();
     assert_eq!(created["spec"]["clusterIPs"], json!(["10.96.0.10"]));
     assert_eq!(created["status"], json!({"loadBalancer": {}}));
-    let held = lab.get(NET, "ipaddresses", "", "10.96.0.10").unwrap();
+    let ip_address = lab.get(NETWORKING, "ipaddresses", "", "10.96.0.10").unwrap();
     assert_eq!(
-        held["spec"]["parentRef"],
+        ip_address["spec"]["parentRef"],
         json!({"resource": "services", "namespace": "default", "name": "a"})
     );
     assert_eq!(usage(&lab).ranges[0].allocated, 2);
     lab.delete(key("a"));
-    assert_eq!(lab.get(NET, "ipaddresses", "", "10.96.0.10"), None);
+    assert_eq!(lab.get(NETWORKING, "ipaddresses", "", "10.96.0.10"), None);
     assert_eq!(usage(&lab).ranges[0].allocated, 1);
 }
 
@@ -47,27 +47,27 @@ fn a_user_created_ip_address_blocks_allocation() {
     let lab = lab(&["10.96.0.0/12"]);
     let gateway = json!({"metadata": {"name": "10.96.0.50"}, "spec": {"parentRef":
         {"group": "example.com", "resource": "gateways", "namespace": "default", "name": "gw"}}});
-    lab.create(NET, "ipaddresses", gateway).unwrap();
+    lab.create(NETWORKING, "ipaddresses", gateway).unwrap();
     let rejected = lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.50"}))).unwrap_err();
     assert_eq!(
         rejected.to_string(),
         "Service \"a\" is invalid: spec.clusterIPs: Invalid value: [\"10.96.0.50\"]: failed to allocate IP 10.96.0.50: \
          provided IP is already allocated"
     );
-    lab.delete((NET, "ipaddresses", "", "10.96.0.50"));
+    lab.delete((NETWORKING, "ipaddresses", "", "10.96.0.50"));
     lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.50"}))).unwrap();
 }
 
 #[test]
-fn deleting_a_service_spares_an_address_that_is_no_longer_its_own() {
+fn deleting_a_service_keeps_an_ip_address_that_has_another_parent() {
     let lab = lab(&["10.96.0.0/12"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.60"}))).unwrap();
     let other = json!({"resource": "gateways", "group": "example.com", "name": "g"});
     let address = json!({"metadata": {"name": "10.96.0.60"}, "spec": {"parentRef": other}});
-    lab.put_unchecked(NET, "ipaddresses", &address);
+    lab.put_unchecked(NETWORKING, "ipaddresses", &address);
     lab.delete(key("a"));
     assert_eq!(
-        lab.get(NET, "ipaddresses", "", "10.96.0.60").unwrap()["spec"]["parentRef"]["name"],
+        lab.get(NETWORKING, "ipaddresses", "", "10.96.0.60").unwrap()["spec"]["parentRef"]["name"],
         json!("g")
     );
 }
@@ -78,13 +78,13 @@ fn an_address_in_use_is_never_free() {
     let lab = lab(&["10.96.0.0/12"]);
     let requested = || service("b", json!({"clusterIP": "10.96.0.60"}));
     lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.60"}))).unwrap();
-    let before = lab.get(NET, "ipaddresses", "", "10.96.0.60").unwrap();
-    lab.delete((NET, "ipaddresses", "", "10.96.0.60"));
-    let after = lab.get(NET, "ipaddresses", "", "10.96.0.60").unwrap();
+    let before = lab.get(NETWORKING, "ipaddresses", "", "10.96.0.60").unwrap();
+    lab.delete((NETWORKING, "ipaddresses", "", "10.96.0.60"));
+    let after = lab.get(NETWORKING, "ipaddresses", "", "10.96.0.60").unwrap();
     assert_eq!(after["spec"], before["spec"]);
     assert_ne!(after["metadata"]["uid"], before["metadata"]["uid"]);
     assert_eq!(lab.create("", "services", requested()).unwrap_err().code(), 422);
-    lab.remove_unchecked(NET, "ipaddresses", "", "10.96.0.60");
+    lab.remove_unchecked(NETWORKING, "ipaddresses", "", "10.96.0.60");
     assert_eq!(lab.create("", "services", requested()).unwrap_err().code(), 422);
     lab.delete(key("a"));
     lab.create("", "services", requested()).unwrap();
@@ -102,11 +102,11 @@ fn an_address_of_two_services_stays_allocated() {
     let requested = || service("c", json!({"clusterIP": "10.96.0.60"}));
     assert_eq!(lab.create("", "services", requested()).unwrap_err().code(), 422);
     lab.delete(key("a"));
-    let held = lab.get(NET, "ipaddresses", "", "10.96.0.60").unwrap();
-    assert_eq!(held["spec"]["parentRef"]["name"], json!("b"));
+    let ip_address = lab.get(NETWORKING, "ipaddresses", "", "10.96.0.60").unwrap();
+    assert_eq!(ip_address["spec"]["parentRef"]["name"], json!("b"));
     assert_eq!(lab.create("", "services", requested()).unwrap_err().code(), 422);
     lab.delete(key("b"));
-    assert_eq!(lab.get(NET, "ipaddresses", "", "10.96.0.60"), None);
+    assert_eq!(lab.get(NETWORKING, "ipaddresses", "", "10.96.0.60"), None);
     lab.create("", "services", requested()).unwrap();
 }
 
@@ -128,7 +128,7 @@ fn a_rejected_dual_stack_service_allocates_nothing() {
     }
     assert_eq!(lab.revision(), before);
     lab.create("", "services", dual_stack_service("fd00:97::b")).unwrap();
-    assert_eq!(lab.names(NET, "ipaddresses").len(), 3);
+    assert_eq!(lab.names(NETWORKING, "ipaddresses").len(), 3);
 }
 
 #[rstest]
@@ -138,7 +138,7 @@ fn a_rejected_dual_stack_service_allocates_nothing() {
 fn an_invalid_second_address_is_reported_and_the_first_stays_free(
     #[case] good: &str,
     #[case] bad: &str,
-    #[case] blamed: &str,
+    #[case] reported: &str,
 ) {
     let lab = lab(&["10.97.0.0/28", "fd00:97::/112"]);
     let holder = json!({"clusterIP": "fd00:97::aa", "ipFamilies": ["IPv6"]});
@@ -147,7 +147,7 @@ fn an_invalid_second_address_is_reported_and_the_first_stays_free(
     let wanted_spec =
         json!({"clusterIP": good, "clusterIPs": [good, bad], "ipFamilyPolicy": "RequireDualStack"});
     let rejected = lab.create("", "services", service("a", wanted_spec)).unwrap_err();
-    assert!(rejected.to_string().contains(&format!("failed to allocate IP {blamed}")), "{rejected}");
+    assert!(rejected.to_string().contains(&format!("failed to allocate IP {reported}")), "{rejected}");
     assert_eq!(lab.revision(), before);
     lab.create("", "services", service("a", json!({"clusterIP": good, "ipFamilies": [family_of(good)]})))
         .unwrap();
@@ -158,7 +158,7 @@ fn family_of(address: &str) -> &str {
 }
 
 #[test]
-fn an_upgrade_with_a_bad_second_address_changes_nothing() {
+fn an_upgrade_to_dual_stack_with_an_invalid_second_address_changes_nothing() {
     let lab = lab(&["10.97.0.0/28", "fd00:97::/112"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.97.0.11"}))).unwrap();
     let before = lab.revision();
@@ -169,7 +169,7 @@ fn an_upgrade_with_a_bad_second_address_changes_nothing() {
     });
     assert!(rejected.unwrap_err().to_string().contains("failed to allocate IP fd00::b"));
     assert_eq!(lab.revision(), before);
-    assert!(lab.get(NET, "ipaddresses", "", "10.97.0.11").is_some());
+    assert!(lab.get(NETWORKING, "ipaddresses", "", "10.97.0.11").is_some());
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn a_dry_run_allocates_nothing() {
     let shown = lab.dry_run("", "services", service("a", spec)).unwrap();
     assert_eq!(lab.revision(), before);
     assert_eq!(usage(&lab).allocated_ports, 0);
-    assert_eq!(lab.names(NET, "ipaddresses"), ["10.96.0.1"]);
+    assert_eq!(lab.names(NETWORKING, "ipaddresses"), ["10.96.0.1"]);
     // The values in the response can really be allocated.
     let (address, port) = (&shown["spec"]["clusterIP"], &shown["spec"]["ports"][0]["nodePort"]);
     let requested =
@@ -231,19 +231,19 @@ fn a_dry_run_allocates_nothing() {
 fn a_dry_run_fails_like_the_real_request() {
     let lab = lab(&["10.97.0.0/29"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.97.0.3"}))).unwrap();
-    let both = |spec: Value| {
+    let rejection_of = |spec: Value| {
         let dry = lab.dry_run("", "services", service("b", spec.clone())).unwrap_err();
         let real = lab.create("", "services", service("b", spec)).unwrap_err();
         assert_eq!((dry.code(), dry.to_string()), (real.code(), real.to_string()));
         dry
     };
     for address in ["10.97.0.3", "10.97.0.1", "192.0.2.1", "10.97.0.7"] {
-        assert_eq!(both(json!({"clusterIP": address})).code(), 422, "{address}");
+        assert_eq!(rejection_of(json!({"clusterIP": address})).code(), 422, "{address}");
     }
     for name in ["c", "d", "e", "f"] {
         lab.create("", "services", service(name, json!({}))).unwrap();
     }
-    assert_eq!(both(json!({})).code(), 500);
+    assert_eq!(rejection_of(json!({})).code(), 500);
 }
 
 #[rstest]
@@ -261,7 +261,7 @@ fn a_type_change_releases_unneeded_values(#[case] change: &Value) {
         .unwrap();
     assert_eq!(after["spec"].get("clusterIP"), None);
     assert_eq!((usage(&lab).allocated_ports, usage(&lab).ranges[0].allocated), (0, 1));
-    assert_eq!(lab.get(NET, "ipaddresses", "", "10.96.0.10"), None);
+    assert_eq!(lab.get(NETWORKING, "ipaddresses", "", "10.96.0.10"), None);
 }
 
 #[test]
@@ -278,15 +278,16 @@ fn deleting_a_service_deletes_its_endpoints_but_not_its_slices() {
 }
 
 #[test]
-fn a_condition_may_lack_its_time() {
+fn a_condition_without_a_transition_time_is_accepted() {
     let lab = lab(&["10.96.0.0/12"]);
-    let timeless = json!({"conditions": [{"type": "A", "status": "True", "lastTransitionTime": null, "reason": "", "message": ""}]});
+    let status_without_time = json!({"conditions": [{"type": "A", "status": "True", "lastTransitionTime": null, "reason": "", "message": ""}]});
     let mut new = service("a", json!({}));
-    new["status"] = timeless.clone();
+    new["status"] = status_without_time.clone();
     let created = lab.create("", "services", new).unwrap();
     assert_eq!(created["status"], json!({"loadBalancer": {}}));
-    let after = lab.update(key("a"), Subresource::Status, |new| new["status"] = timeless.clone()).unwrap();
-    assert_eq!(after["status"]["conditions"], timeless["conditions"]);
+    let after =
+        lab.update(key("a"), Subresource::Status, |new| new["status"] = status_without_time.clone()).unwrap();
+    assert_eq!(after["status"]["conditions"], status_without_time["conditions"]);
 }
 
 #[test]
@@ -305,13 +306,13 @@ fn a_status_update_leaves_the_spec_alone() {
 }
 
 #[test]
-fn an_added_range_is_used_and_a_removed_one_is_not() {
+fn allocation_uses_an_added_service_cidr_until_it_is_deleted() {
     let lab = lab(&["10.96.0.0/12"]);
     let try_create =
         |name: &str, address: &str| lab.create("", "services", service(name, json!({"clusterIP": address})));
     assert_eq!(try_create("a", "10.200.0.5").unwrap_err().code(), 422);
     lab.create(
-        NET,
+        NETWORKING,
         "servicecidrs",
         json!({"metadata": {"name": "extra"}, "spec": {"cidrs": ["10.200.0.0/24"]}}),
     )
@@ -321,13 +322,13 @@ fn an_added_range_is_used_and_a_removed_one_is_not() {
         usage(lab).ranges.iter().map(|range| (range.prefix.to_string(), range.allocated)).collect::<Vec<_>>()
     };
     assert_eq!(gauge(&lab), [("10.96.0.0/12".to_owned(), 1), ("10.200.0.0/24".to_owned(), 1)]);
-    lab.delete((NET, "servicecidrs", "", "extra"));
+    lab.delete((NETWORKING, "servicecidrs", "", "extra"));
     assert_eq!(try_create("b", "10.200.0.6").unwrap_err().code(), 422);
     lab.update(key("a"), Subresource::None, |new| new["spec"]["selector"] = json!({"x": "y"})).unwrap();
-    assert!(lab.get(NET, "ipaddresses", "", "10.200.0.5").is_some());
+    assert!(lab.get(NETWORKING, "ipaddresses", "", "10.200.0.5").is_some());
     assert_eq!(gauge(&lab), [("10.96.0.0/12".to_owned(), 1)]);
     lab.delete(key("a"));
-    assert_eq!(lab.get(NET, "ipaddresses", "", "10.200.0.5"), None);
+    assert_eq!(lab.get(NETWORKING, "ipaddresses", "", "10.200.0.5"), None);
 }
 
 #[test]
@@ -338,7 +339,7 @@ fn a_service_without_a_name_is_rejected() {
         rejected.to_string(),
         "Service \"\" is invalid: metadata.name: Required value: name or generateName is required"
     );
-    assert_eq!(lab.get(NET, "ipaddresses", "", "10.96.0.10"), None);
+    assert_eq!(lab.get(NETWORKING, "ipaddresses", "", "10.96.0.10"), None);
 }
 
 #[test]
@@ -390,7 +391,7 @@ fn the_ledger_is_the_same_after_a_reload() {
     .unwrap();
     lab.create("", "services", service("c", json!({"type": "NodePort"}))).unwrap();
     lab.delete(key("c"));
-    let again = crate::registry::testing::reload(&lab, &["10.96.0.0/12", "fd00:10:96::/112"]);
-    assert_eq!(again, usage(&lab));
-    assert_eq!(again.allocated_ports, 3);
+    let reloaded = crate::registry::testing::reload(&lab, &["10.96.0.0/12", "fd00:10:96::/112"]);
+    assert_eq!(reloaded, usage(&lab));
+    assert_eq!(reloaded.allocated_ports, 3);
 }

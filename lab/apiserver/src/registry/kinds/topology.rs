@@ -16,11 +16,11 @@ pub(in crate::registry) fn copy_labels(pod: &mut Value, node: &str, tx: &Tx<'_>,
 }
 
 fn copy(pod: &mut Value, node: &Value) {
-    let known = node.pointer("/metadata/labels").and_then(Value::as_object);
-    let labels = known.into_iter().flatten().filter(|(key, _)| LABELS.contains(&key.as_str()));
+    let node_labels = node.pointer("/metadata/labels").and_then(Value::as_object);
+    let labels = node_labels.into_iter().flatten().filter(|(key, _)| LABELS.contains(&key.as_str()));
     for (key, value) in labels {
-        if let Some(own) = object_at(pod, &["metadata", "labels"]) {
-            own.insert(key.clone(), value.clone());
+        if let Some(pod_labels) = object_at(pod, &["metadata", "labels"]) {
+            pod_labels.insert(key.clone(), value.clone());
         }
     }
 }

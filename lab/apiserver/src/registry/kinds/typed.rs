@@ -31,9 +31,9 @@ fn convert_missing_times(object: &mut Value, from: &Value, to: &Value) {
 
 fn deserialize<T: DeserializeOwned>(object: &Value) -> Result<T, serde_json::Error> {
     let conditions = object.pointer(CONDITIONS).and_then(Value::as_array);
-    let timeless = |condition: &Value| condition.get(TRANSITION).is_some_and(Value::is_null);
+    let lacks_time = |condition: &Value| condition.get(TRANSITION).is_some_and(Value::is_null);
     let mut object = Cow::Borrowed(object);
-    if conditions.is_some_and(|conditions| conditions.iter().any(timeless)) {
+    if conditions.is_some_and(|conditions| conditions.iter().any(lacks_time)) {
         convert_missing_times(object.to_mut(), &Value::Null, &NO_TIME.into());
     }
     T::deserialize(&*object)

@@ -78,7 +78,7 @@ pub(super) fn update_faults(
         if new.get("spec") != old.get("spec") {
             faults.extend(spec_faults(new));
         }
-        faults.extend(selector_change(new, old));
+        faults.extend(selector_update_faults(new, old));
     }
     faults
 }
@@ -218,13 +218,17 @@ fn status_faults(obj: &Value, numbers: &[&str], counts: &[&str]) -> FieldErrors 
 }
 
 /// Validates that the selector is unchanged.
-fn selector_change(new: &Value, old: &Value) -> FieldErrors {
-    let (now, before) = (new.pointer("/spec/selector"), old.pointer("/spec/selector"));
-    if now == before {
+fn selector_update_faults(new: &Value, old: &Value) -> FieldErrors {
+    let (after, before) = (new.pointer("/spec/selector"), old.pointer("/spec/selector"));
+    if after == before {
         return FieldErrors::new();
     }
-    vec![errors::invalid("spec.selector", BadValue::json(now.unwrap_or(&Value::Null)), "field is immutable")]
-        .into()
+    vec![errors::invalid(
+        "spec.selector",
+        BadValue::json(after.unwrap_or(&Value::Null)),
+        "field is immutable",
+    )]
+    .into()
 }
 
 /// Whether a `LabelSelector` matches these labels.
@@ -298,11 +302,11 @@ mod tests {
     #[case(json!({"matchExpressions": [{"key": "b", "operator": "NotIn", "values": ["1"]}]}), true)]
     #[case(json!({"matchExpressions": [{"key": "b", "operator": "Exists"}]}), false)]
     #[case(json!({"matchExpressions": [{"key": "b", "operator": "DoesNotExist"}]}), true)]
-    fn selectors(#[case] selector: Value, #[case] chosen: bool) {
-        assert_eq!(matches(&selector, Some(&json!({"a": "1"}))), chosen);
+    fn selectors_match_by_labels_and_expressions(#[case] selector: Value, #[case] is_match: bool) {
+        assert_eq!(matches(&selector, Some(&json!({"a": "1"}))), is_match);
     }
 
-    fn found(faults: &FieldErrors) -> Vec<String> {
+    fn messages(faults: &FieldErrors) -> Vec<String> {
         faults.iter().map(ToString::to_string).collect()
     }
 
@@ -327,7 +331,7 @@ mod tests {
         let template = json!({"metadata": {"labels": {"a": "1"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
         let mut object = json!({"spec": {"selector": selector, "template": template}});
         default_common(&mut object);
-        let found = found(&spec_faults(&object));
+        let found = messages(&spec_faults(&object));
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.starts_with(expected), "{found}\n{expected}");
@@ -351,7 +355,7 @@ mod tests {
         }
         let mut object = json!({"spec": {"selector": {"matchLabels": {"a": "1"}}, "template": template}});
         default_common(&mut object);
-        let found = found(&spec_faults(&object));
+        let found = messages(&spec_faults(&object));
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.starts_with(expected), "{found}\n{expected}");
@@ -364,7 +368,7 @@ mod tests {
         let faults =
             status_faults(&object, &["replicas", "collisionCount"], &["readyReplicas", "availableReplicas"]);
         assert_eq!(
-            found(&faults),
+            messages(&faults),
             [
                 "status.collisionCount: Invalid value: -1: must be greater than or equal to 0",
                 "status.readyReplicas: Invalid value: 2: cannot be greater than status.replicas",

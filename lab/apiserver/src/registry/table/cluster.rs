@@ -142,12 +142,12 @@ fn event(object: &Value, now: Timestamp) -> Row {
 }
 
 fn event_source(object: &Value) -> String {
-    let either = |a: &str, b: &str| match text(object, a) {
+    let first_non_empty = |a: &str, b: &str| match text(object, a) {
         "" => text(object, b).to_owned(),
         known => known.to_owned(),
     };
-    let component = either("/source/component", "/reportingComponent");
-    match either("/source/host", "/reportingInstance") {
+    let component = first_non_empty("/source/component", "/reportingComponent");
+    match first_non_empty("/source/host", "/reportingInstance") {
         host if host.is_empty() => component,
         host => format!("{component}, {host}"),
     }
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cordoned_node_with_roles() {
+    fn a_node_row_shows_cordoning_and_roles() {
         let object = json!({
             "metadata": {"name": "n1", "labels": {"node-role.kubernetes.io/worker": "", "kubernetes.io/role": "edge"}},
             "spec": {"unschedulable": true},

@@ -18,18 +18,18 @@ pub fn human(seconds: i64) -> String {
         i64::MIN..=-2 => "<invalid>".into(),
         -1 => "0s".into(),
         0..120 => format!("{seconds}s"),
-        _ if minutes < 10 => pair(minutes, "m", seconds % 60, "s"),
+        _ if minutes < 10 => two_units(minutes, "m", seconds % 60, "s"),
         _ if minutes < 180 => format!("{minutes}m"),
-        _ if hours < 8 => pair(hours, "h", minutes % 60, "m"),
+        _ if hours < 8 => two_units(hours, "h", minutes % 60, "m"),
         _ if hours < 48 => format!("{hours}h"),
-        _ if hours < 24 * 8 => pair(days, "d", hours % 24, "h"),
+        _ if hours < 24 * 8 => two_units(days, "d", hours % 24, "h"),
         _ if hours < 24 * 365 * 2 => format!("{days}d"),
-        _ if hours < 24 * 365 * 8 => pair(years, "y", days % 365, "d"),
+        _ if hours < 24 * 365 * 8 => two_units(years, "y", days % 365, "d"),
         _ => format!("{years}y"),
     }
 }
 
-fn pair(large: i64, large_unit: &str, small: i64, small_unit: &str) -> String {
+fn two_units(large: i64, large_unit: &str, small: i64, small_unit: &str) -> String {
     if small == 0 {
         format!("{large}{large_unit}")
     } else {
@@ -68,7 +68,7 @@ mod tests {
     #[case(730 * DAY, "2y")]
     #[case(731 * DAY, "2y1d")]
     #[case(8 * 365 * DAY + 5 * DAY, "8y")]
-    fn spans(#[case] seconds: i64, #[case] shown: &str) {
+    fn durations_are_formatted_as_in_kubectl(#[case] seconds: i64, #[case] shown: &str) {
         assert_eq!(human(seconds), shown);
     }
 

@@ -44,7 +44,7 @@ fn service(object: &Value, now: Timestamp) -> Row {
 
 fn external_ip(object: &Value) -> String {
     let mut addresses: Vec<&str> = Vec::new();
-    let empty = match text(object, "/spec/type") {
+    let placeholder = match text(object, "/spec/type") {
         "ExternalName" => return text(object, "/spec/externalName").to_owned(),
         "LoadBalancer" => {
             let ingress: BTreeSet<&str> = list(object, "/status/loadBalancer/ingress")
@@ -62,7 +62,7 @@ fn external_ip(object: &Value) -> String {
         _ => return "<unknown>".into(),
     };
     addresses.extend(list(object, "/spec/externalIPs").iter().filter_map(Value::as_str));
-    if addresses.is_empty() { empty.into() } else { addresses.join(",") }
+    if addresses.is_empty() { placeholder.into() } else { addresses.join(",") }
 }
 
 fn service_ports(object: &Value) -> String {
@@ -193,12 +193,16 @@ mod tests {
     #[case::external_name(json!({"type": "ExternalName", "externalName": "x.example"}), json!({}), "x.example")]
     #[case::cluster_ip(json!({"type": "ClusterIP"}), json!({}), "<none>")]
     #[case::external_ips(json!({"type": "NodePort", "externalIPs": ["1.2.3.4", "5.6.7.8"]}), json!({}), "1.2.3.4,5.6.7.8")]
-    fn external_addresses(#[case] spec: Value, #[case] status: Value, #[case] shown: &str) {
+    fn the_external_ip_cell_depends_on_the_service_type(
+        #[case] spec: Value,
+        #[case] status: Value,
+        #[case] shown: &str,
+    ) {
         assert_eq!(external_ip(&json!({"spec": spec, "status": status})), shown);
     }
 
     #[test]
-    fn a_service_row() {
+    fn a_service_row_shows_the_primary_ip_ports_and_selector() {
         let object = json!({
             "metadata": {"name": "web", "creationTimestamp": "1969-12-31T23:57:30Z"},
             "spec": {"type": "NodePort", "clusterIPs": ["10.96.0.9", "fd00::9"], "selector": {"c": "d", "a": "b"},
@@ -225,7 +229,7 @@ mod tests {
     #[case::v6(json!([{"addresses": [{"ip": "fd00::1"}], "ports": [{"port": 80}]}]), "[fd00::1]:80")]
     #[case::many(json!([{"addresses": [{"ip": "10.1.0.1"}, {"ip": "10.1.0.2"}], "ports": [{"port": 1}, {"port": 2}]}]),
         "10.1.0.1:1,10.1.0.2:1,10.1.0.1:2 + 1 more...")]
-    fn subset_cells(#[case] subsets: Value, #[case] shown: &str) {
+    fn an_endpoints_row_shows_up_to_three_ready_addresses(#[case] subsets: Value, #[case] shown: &str) {
         assert_eq!(cells(&ENDPOINTS, &json!({"subsets": subsets}))[1], json!(shown));
     }
 
@@ -238,7 +242,7 @@ mod tests {
     #[rstest]
     #[case(json!({"resource": "services", "namespace": "default", "name": "a"}), "services/default/a")]
     #[case(json!({"group": "example.com", "resource": "gateways", "name": "g"}), "gateways.example.com/g")]
-    fn parents(#[case] parent: Value, #[case] shown: &str) {
+    fn an_ip_address_row_shows_the_parent(#[case] parent: Value, #[case] shown: &str) {
         assert_eq!(cells(&IP_ADDRESS, &json!({"spec": {"parentRef": parent}}))[1], json!(shown));
     }
 }

@@ -92,7 +92,7 @@ impl<'a> Summary<'a> {
         }) {
             summary.reason = "SchedulingGated".into();
         }
-        let initializing = summary.count_init(object, &sidecars);
+        let initializing = summary.count_init_containers(object, &sidecars);
         if !initializing || has_condition(object, |c| is_true(c, "Initialized")) {
             summary.count_init_restarts(object, &sidecars);
             summary.count_containers(object);
@@ -109,7 +109,7 @@ impl<'a> Summary<'a> {
     }
 
     /// Adds the init containers to the summary, up to the first unfinished container. Returns whether any init container is unfinished.
-    fn count_init(&mut self, object: &'a Value, sidecars: &[&str]) -> bool {
+    fn count_init_containers(&mut self, object: &'a Value, sidecars: &[&str]) -> bool {
         let total = list(object, "/spec/initContainers").len();
         for (position, status) in list(object, "/status/initContainerStatuses").iter().enumerate() {
             self.count_restarts(status);
@@ -123,7 +123,7 @@ impl<'a> Summary<'a> {
                 continue;
             }
             self.reason = match (terminated, text(status, "/state/waiting/reason")) {
-                (Some(state), _) => format!("Init:{}", end_reason(state)),
+                (Some(state), _) => format!("Init:{}", termination_reason(state)),
                 (None, "" | "PodInitializing") => format!("Init:{position}/{total}"),
                 (None, reason) => format!("Init:{reason}"),
             };
@@ -150,7 +150,7 @@ impl<'a> Summary<'a> {
             if !waiting.is_empty() {
                 waiting.clone_into(&mut self.reason);
             } else if let Some(state) = status.pointer("/state/terminated").filter(|state| !state.is_null()) {
-                self.reason = end_reason(state);
+                self.reason = termination_reason(state);
             } else if flag(status, "/ready") && status.pointer("/state/running").is_some_and(|s| !s.is_null())
             {
                 running = true;
@@ -172,7 +172,7 @@ impl<'a> Summary<'a> {
     }
 }
 
-fn end_reason(terminated: &Value) -> String {
+fn termination_reason(terminated: &Value) -> String {
     match (text(terminated, "/reason"), number(terminated, "/signal"), number(terminated, "/exitCode")) {
         ("", 0, code) => format!("ExitCode:{code}"),
         ("", signal, _) => format!("Signal:{signal}"),
@@ -328,7 +328,11 @@ mod tests {
     #[case::evicted(json!({"phase": "Failed", "reason": "Evicted"}), "0/1", "Evicted")]
     #[case::gated(json!({"phase": "Pending", "conditions": [{"type": "PodScheduled", "reason": "SchedulingGated"}]}),
         "0/1", "SchedulingGated")]
-    fn statuses(#[case] status: Value, #[case] ready: &str, #[case] reason: &str) {
+    fn a_pod_row_shows_readiness_and_status(
+        #[case] status: Value,
+        #[case] ready: &str,
+        #[case] reason: &str,
+    ) {
         let row = row(&json!({"spec": {"containers": [{"name": "c"}]}, "status": status}));
         assert_eq!(row.cells[1..3], [json!(ready), json!(reason)]);
     }
@@ -369,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn selectors_as_text() {
+    fn selectors_are_formatted_in_sorted_order() {
         let object = json!({"spec": {"selector": {
             "matchLabels": {"b": "2", "a": "1"},
             "matchExpressions": [{"key": "z", "operator": "In", "values": ["y", "x"]}]

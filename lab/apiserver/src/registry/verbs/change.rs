@@ -106,7 +106,7 @@ struct Prepared {
 /// The work that remains for the transaction.
 enum Step {
     /// Create the object, which does not exist.
-    Make(Draft),
+    Create(Draft),
     /// Allocate the object's values, then replace it.
     Allocate { old: Value, repaired: bool, new: Value },
     /// Replace the object.
@@ -119,7 +119,7 @@ struct ValidatedUpdate {
     new: Value,
     warnings: Vec<String>,
     /// Whether the object changed and must be written.
-    differs: bool,
+    needs_write: bool,
 }
 
 struct UpdateRequest<'a> {
@@ -146,13 +146,13 @@ impl UpdateRequest<'_> {
             repaired |= remove_manager(&mut old, manager);
         }
         if let Some(uid) = rules.uid.filter(|uid| *uid != meta(&old, "uid")) {
-            return Err(self.other_uid(uid, meta(&old, "uid")));
+            return Err(self.uid_conflict(uid, meta(&old, "uid")));
         }
         let mut computed = compute(Some(&old))?;
         let mut warnings = std::mem::take(&mut computed.warnings);
-        let step = self.check(computed, rules).and_then(|mut computed| {
+        let step = self.check_metadata(computed, rules).and_then(|mut computed| {
             warnings.append(&mut computed.warnings);
-            self.track(Some(&old), &mut computed);
+            self.update_managed_fields(Some(&old), &mut computed);
             let mut new = computed.object;
             self.check_version(&mut new, &old, stored)?;
             self.check_oversized(&new)?;
@@ -160,7 +160,7 @@ impl UpdateRequest<'_> {
                 return Ok(Step::Allocate { old, repaired, new });
             }
             let findings = self.info.strategy.check_update(&mut new, &old, self.target.part());
-            self.settle(old, repaired, new, findings).map(Step::Replace)
+            self.accept_if_valid(old, repaired, new, findings).map(Step::Replace)
         });
         match step {
             Ok(step) => Ok(Prepared { step, warnings }),
@@ -180,13 +180,13 @@ impl UpdateRequest<'_> {
             return Err(ApiError::not_found(self.info, &self.target.name));
         }
         if let Some(uid) = rules.uid {
-            return Err(self.other_uid(uid, ""));
+            return Err(self.uid_conflict(uid, ""));
         }
         let mut computed = compute(None)?;
         let mut warnings = std::mem::take(&mut computed.warnings);
         let draft = self.draft(computed, rules, &mut warnings);
         match draft {
-            Ok(draft) => Ok(Prepared { step: Step::Make(draft), warnings }),
+            Ok(draft) => Ok(Prepared { step: Step::Create(draft), warnings }),
             Err(mut error) => {
                 warnings.append(&mut error.warnings);
                 Err(ApiError { warnings, ..error })
@@ -207,10 +207,10 @@ impl UpdateRequest<'_> {
             );
             return Err(ApiError::conflict(self.info, &self.target.name, &why));
         }
-        let mut computed = self.check(computed, rules)?;
+        let mut computed = self.check_metadata(computed, rules)?;
         given_version(self.info, &computed.object)?;
         warnings.append(&mut computed.warnings);
-        self.track(None, &mut computed);
+        self.update_managed_fields(None, &mut computed);
         self.check_oversized(&computed.object)?;
         Ok(Draft::new(&*self.info.strategy, computed.object, self.now))
     }
@@ -231,11 +231,11 @@ impl UpdateRequest<'_> {
         tx: &mut Tx<'_>,
     ) -> Result<WriteOutcome, ApiError> {
         let outcome = match (prepared.step, stored) {
-            (Step::Replace(settled), Some(stored)) => self.put(stored, settled, tx),
+            (Step::Replace(validated), Some(stored)) => self.put(stored, validated, tx),
             (Step::Allocate { old, repaired, new }, Some(stored)) => {
-                self.allocate(old, repaired, new, tx).and_then(|settled| self.put(stored, settled, tx))
+                self.allocate(old, repaired, new, tx).and_then(|validated| self.put(stored, validated, tx))
             }
-            (Step::Make(draft), _) => {
+            (Step::Create(draft), _) => {
                 create_in(self.api, self.target, draft, self.options, self.now, false, tx)
             }
             (_, None) => Err(ApiError::not_found(self.info, &self.target.name)),
@@ -253,11 +253,11 @@ impl UpdateRequest<'_> {
         let context = self.api.context(self.now, self.options);
         let strategy = &*self.info.strategy;
         let findings = strategy.allocate_update(&mut new, &old, self.target.part(), tx, &context)?;
-        self.settle(old, repaired, new, findings)
+        self.accept_if_valid(old, repaired, new, findings)
     }
 
     /// Accepts a validated update, or returns its validation errors.
-    fn settle(
+    fn accept_if_valid(
         &self,
         old: Value,
         repaired: bool,
@@ -269,18 +269,18 @@ impl UpdateRequest<'_> {
             return Err(ApiError::invalid(self.info, meta(&new, "name"), faults));
         }
         settle_times(&old, &mut new);
-        let differs = repaired || new != old;
-        Ok(ValidatedUpdate { old, new, warnings, differs })
+        let needs_write = repaired || new != old;
+        Ok(ValidatedUpdate { old, new, warnings, needs_write })
     }
 
     /// Replaces the old object, or removes it if the update completes its deletion.
     fn put(
         &self,
         stored: &Arc<Stored>,
-        settled: ValidatedUpdate,
+        validated: ValidatedUpdate,
         tx: &mut Tx<'_>,
     ) -> Result<WriteOutcome, ApiError> {
-        let ValidatedUpdate { old, new, warnings, differs } = settled;
+        let ValidatedUpdate { old, new, warnings, needs_write } = validated;
         let strategy = &*self.info.strategy;
         if self.is_last_step_of_deletion(&new, &old) {
             let context = self.api.context(self.now, self.options);
@@ -290,7 +290,7 @@ impl UpdateRequest<'_> {
             strategy.restore(&old, tx, &context)?;
             return Ok(WriteOutcome::of(Answer::Value(new), warnings));
         }
-        if !differs {
+        if !needs_write {
             return Ok(WriteOutcome::of(Answer::Stored(Arc::clone(stored)), warnings));
         }
         let answer = if self.options.dry_run {
@@ -301,16 +301,16 @@ impl UpdateRequest<'_> {
         Ok(WriteOutcome::of(answer, warnings))
     }
 
-    fn check(&self, mut computed: Computed, rules: Rules<'_>) -> Result<Computed, ApiError> {
+    fn check_metadata(&self, mut computed: Computed, rules: Rules<'_>) -> Result<Computed, ApiError> {
         match_target(&mut computed.object, self.target)?;
-        let seen = if rules.patch { owners::Stage::Patched } else { owners::Stage::Sent };
-        computed.warnings.extend(owners::dedup(&mut computed.object, seen));
+        let stage = if rules.patch { owners::Stage::Patched } else { owners::Stage::Sent };
+        computed.warnings.extend(owners::dedup(&mut computed.object, stage));
         Ok(computed)
     }
 
     /// Updates `managedFields`. Fields that this subresource cannot set must not get an owner, so the kind's strategy first resets
     /// them to their old values.
-    fn track(&self, old: Option<&Value>, computed: &mut Computed) {
+    fn update_managed_fields(&self, old: Option<&Value>, computed: &mut Computed) {
         if computed.tracked {
             return;
         }
@@ -363,7 +363,7 @@ impl UpdateRequest<'_> {
             && !self.info.strategy.holds_deletion(new)
     }
 
-    fn other_uid(&self, wanted: &str, found: &str) -> ApiError {
+    fn uid_conflict(&self, wanted: &str, found: &str) -> ApiError {
         let prefix = self.info.strategy.storage_prefix().unwrap_or(self.info.resource);
         let namespace = &self.target.namespace;
         let slash = if namespace.is_empty() { "" } else { "/" };

@@ -30,21 +30,22 @@ pub fn create(
     now: Timestamp,
 ) -> Result<WriteOutcome, ApiError> {
     match_namespace(&mut object, &target.namespace)?;
-    let repeated = owners::dedup(&mut object, owners::Stage::Sent);
-    drop_deletion(&mut object);
+    let owner_warning = owners::dedup(&mut object, owners::Stage::Sent);
+    remove_deletion_fields(&mut object);
     let context = UpdateContext { manager: &options.manager, subresource: None, now };
     track_update(api.registry.schema(target.id), None, &mut object, &context);
     // An invalid resource version is ignored.
-    let versioned = meta(&object, "resourceVersion").parse::<u64>().is_ok_and(|version| version != 0);
+    let has_resource_version =
+        meta(&object, "resourceVersion").parse::<u64>().is_ok_and(|version| version != 0);
     let strategy = &*api.info(target).strategy;
     let faults = strategy.faults_at_sight(&object);
     let created = if faults.is_empty() {
         let mut draft = Draft::new(strategy, object, now);
         let info = api.info(target);
         match draft.take_faults() {
-            None => {
-                api.transact(options.dry_run, |tx| create_in(api, target, draft, options, now, versioned, tx))
-            }
+            None => api.transact(options.dry_run, |tx| {
+                create_in(api, target, draft, options, now, has_resource_version, tx)
+            }),
             // A long list of errors is slow to format, so the response is built and the object dropped without holding the write lock.
             Some(faults) => api
                 .transact(true, |tx| {
@@ -55,7 +56,7 @@ pub fn create(
     } else {
         Err(ApiError::invalid(api.info(target), meta(&object, "name"), faults))
     };
-    warned(created, Vec::from_iter(repeated))
+    warned(created, Vec::from_iter(owner_warning))
 }
 
 /// A new object that is ready for its transaction.
@@ -112,14 +113,14 @@ pub fn match_namespace(object: &mut Value, namespace: &str) -> Result<(), ApiErr
     Ok(())
 }
 
-/// Creates an object inside a transaction. `versioned` is whether the client set a resource version.
+/// Creates an object inside a transaction. `has_resource_version` is whether the client set a resource version.
 pub(super) fn create_in(
     api: &Api,
     target: &Target,
     draft: Draft,
     options: &WriteOptions,
     now: Timestamp,
-    versioned: bool,
+    has_resource_version: bool,
     tx: &mut Tx<'_>,
 ) -> Result<WriteOutcome, ApiError> {
     let info = api.info(target);
@@ -142,13 +143,13 @@ pub(super) fn create_in(
     };
     let Findings { faults, mut warnings } = findings.map_err(|rejected| {
         // If the object already exists, report that instead of a full range, because a retry could not succeed.
-        let moot = taken && rejected.code() >= 500;
-        if moot { ApiError::already_exists(info, &name) } else { rejected }
+        let is_name_conflict = taken && rejected.code() >= 500;
+        if is_name_conflict { ApiError::already_exists(info, &name) } else { rejected }
     })?;
     if !faults.is_empty() {
         return Err(ApiError::invalid(info, &name, faults));
     }
-    if versioned {
+    if has_resource_version {
         let fault = errors::forbidden(
             "metadata.resourceVersion",
             "resourceVersion should not be set on objects to be created",
@@ -172,11 +173,11 @@ fn set_system_fields(object: &mut Value, now: Timestamp) {
     let metadata = object::meta_mut(object);
     metadata.insert("uid".to_owned(), Value::String(uuid::Uuid::new_v4().to_string()));
     metadata.insert("creationTimestamp".to_owned(), Value::String(object::time_text(now)));
-    drop_deletion(object);
+    remove_deletion_fields(object);
 }
 
 /// Removes the deletion fields and `selfLink`, which a client may not set on a new object.
-fn drop_deletion(object: &mut Value) {
+fn remove_deletion_fields(object: &mut Value) {
     for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
         object::meta_mut(object).remove(field);
     }

@@ -78,32 +78,32 @@ impl Deletion<'_> {
         let strategy = &*self.info.strategy;
         let mut old = object::parse(&stored.body);
         strategy.on_read(&mut old);
-        self.check(&self.options.preconditions, &old)?;
+        self.check_preconditions(&self.options.preconditions, &old)?;
         if let Some(refused) = strategy.refuse_delete(&old) {
             return Err(refused);
         }
         if strategy.holds_deletion(&old) {
-            return Ok((self.mark_held(stored, old, tx)?, true));
+            return Ok((self.mark_terminating(stored, old, tx)?, true));
         }
         let mut new = old.clone();
-        let graceful = match self.grace(&mut new, &old) {
-            Grace::Pending => {
+        let grace_period = match self.grace(&mut new, &old) {
+            Grace::AlreadyPending => {
                 return Ok((self.deleted_response(Answer::Stored(Arc::clone(stored)), &old), true));
             }
-            Grace::Until(seconds) => Some(seconds),
-            Grace::Unknown => None,
+            Grace::Seconds(seconds) => Some(seconds),
+            Grace::Unsupported => None,
         };
         self.set_gc_finalizers(&mut new);
-        let held = !meta_list(&new, "finalizers").is_empty();
-        if held && graceful.is_none() {
-            mark(&mut new, self.context.now);
+        let has_finalizers = !meta_list(&new, "finalizers").is_empty();
+        if has_finalizers && grace_period.is_none() {
+            mark_for_deletion(&mut new, self.context.now);
         }
-        if held || graceful.is_some_and(|seconds| seconds > 0) {
+        if has_finalizers || grace_period.is_some_and(|seconds| seconds > 0) {
             return Ok((self.store(stored, new, &old, tx)?, true));
         }
         strategy.after_delete(&old, tx, &self.context)?;
         // With a grace period of zero, upstream marks the object and then deletes it, so watches see the deletion timestamp.
-        let last = if graceful.is_some() { new } else { old.clone() };
+        let last = if grace_period.is_some() { new } else { old.clone() };
         if self.options.dry_run {
             return Ok((self.deleted_response(Answer::Value(last.clone()), &last), false));
         }
@@ -113,7 +113,7 @@ impl Deletion<'_> {
         Ok((self.object_or_status(Answer::Stored(removed), &stored.name, &uid), false))
     }
 
-    fn check(&self, wanted: &Preconditions, old: &Value) -> Result<(), ApiError> {
+    fn check_preconditions(&self, wanted: &Preconditions, old: &Value) -> Result<(), ApiError> {
         let name = meta(old, "name");
         let found = meta(old, "uid");
         if let Some(uid) = wanted.uid.as_deref().filter(|uid| *uid != found) {
@@ -135,7 +135,12 @@ impl Deletion<'_> {
     }
 
     /// Marks an object for deletion if its kind has its own finalizers (namespaces). Removing those finalizers completes the deletion.
-    fn mark_held(&self, stored: &Arc<Stored>, old: Value, tx: &mut Tx<'_>) -> Result<Answer, ApiError> {
+    fn mark_terminating(
+        &self,
+        stored: &Arc<Stored>,
+        old: Value,
+        tx: &mut Tx<'_>,
+    ) -> Result<Answer, ApiError> {
         if is_deleting(&old) {
             return Ok(Answer::Stored(Arc::clone(stored)));
         }
@@ -153,27 +158,33 @@ impl Deletion<'_> {
     fn grace(&self, new: &mut Value, old: &Value) -> Grace {
         let requested = self.options.grace_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
         if is_deleting(old) {
-            let Some(pending) = meta_number(old, "deletionGracePeriodSeconds") else { return Grace::Unknown };
+            let Some(pending) = meta_number(old, "deletionGracePeriodSeconds") else {
+                return Grace::Unsupported;
+            };
             if self.info.strategy.grace_seconds(old, requested).is_none() {
-                return Grace::Unknown;
+                return Grace::Unsupported;
             }
-            let Some(seconds) = requested.filter(|seconds| *seconds < pending) else { return Grace::Pending };
+            let Some(seconds) = requested.filter(|seconds| *seconds < pending) else {
+                return Grace::AlreadyPending;
+            };
             if let Some(until) = object::parse_time(meta(old, "deletionTimestamp")) {
                 let sooner = until.saturating_add(SignedDuration::from_secs(seconds - pending));
                 let until = sooner.unwrap_or(until);
                 set_meta(new, "deletionTimestamp", Some(json!(object::time_text(until))));
             }
             set_meta(new, "deletionGracePeriodSeconds", Some(json!(seconds)));
-            return Grace::Until(seconds);
+            return Grace::Seconds(seconds);
         }
-        let Some(seconds) = self.info.strategy.grace_seconds(old, requested) else { return Grace::Unknown };
+        let Some(seconds) = self.info.strategy.grace_seconds(old, requested) else {
+            return Grace::Unsupported;
+        };
         let seconds = if seconds < 0 { 1 } else { seconds };
         let until = self.context.now.saturating_add(SignedDuration::from_secs(seconds));
         let until = until.unwrap_or(self.context.now);
         set_meta(new, "deletionTimestamp", Some(json!(object::time_text(until))));
         set_meta(new, "deletionGracePeriodSeconds", Some(json!(seconds)));
         bump_generation(new);
-        Grace::Until(seconds)
+        Grace::Seconds(seconds)
     }
 
     /// Adds or removes the garbage collector's finalizers according to the propagation policy.
@@ -227,15 +238,15 @@ impl Deletion<'_> {
 /// The grace period of a deletion.
 enum Grace {
     /// The kind has no graceful deletion.
-    Unknown,
+    Unsupported,
     /// The grace period is this many seconds.
-    Until(i64),
+    Seconds(i64),
     /// An earlier deletion is in progress, and this request does not shorten its grace period.
-    Pending,
+    AlreadyPending,
 }
 
 /// Marks an object for deletion, for a kind without graceful deletion.
-fn mark(object: &mut Value, now: Timestamp) {
+fn mark_for_deletion(object: &mut Value, now: Timestamp) {
     if !is_deleting(object) {
         bump_generation(object);
         set_meta(object, "deletionTimestamp", Some(json!(object::time_text(now))));

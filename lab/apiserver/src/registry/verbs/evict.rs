@@ -31,7 +31,7 @@ pub fn evict(
     let dry_run = DeleteOptions { dry_run: true, ..options.clone() };
     delete(api, &pod, &dry_run, now)?;
     if !options.dry_run {
-        let uid = mark(api, &pod, now)?;
+        let uid = mark_disruption_target(api, &pod, now)?;
         let preconditions = Preconditions { uid: Some(uid), resource_version: None };
         delete(api, &pod, &DeleteOptions { preconditions, ..options.clone() }, now)?;
     }
@@ -42,7 +42,7 @@ pub fn evict(
 }
 
 /// Sets the condition, and returns the UID of the pod.
-fn mark(api: &Api, target: &Target, now: Timestamp) -> Result<String, ApiError> {
+fn mark_disruption_target(api: &Api, target: &Target, now: Timestamp) -> Result<String, ApiError> {
     api.transact(false, |tx| {
         let found = tx.get(target.id, &target.namespace, &target.name).cloned();
         let stored = found.ok_or_else(|| ApiError::not_found(api.info(target), &target.name))?;

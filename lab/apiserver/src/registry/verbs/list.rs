@@ -190,17 +190,18 @@ fn read(
         && wanted < revision
     {
         // Read the objects before the changes. In the opposite order, a change between the two reads would not be undone.
-        let now =
+        let current =
             api.store.read(|view| view.list(target.id, namespace_scope, None).cloned().collect::<Vec<_>>());
-        let before = first_changes(&api.store, target.id, wanted)
+        let before = versions_at(&api.store, target.id, wanted)
             .map_err(|_| ApiError::from(status::gone(TOO_OLD_EXACT)))?;
         if before.is_empty() {
             // Only other resources have changed since that revision.
             return Ok(page(wanted, objects, rest, selection));
         }
-        let past = past(now, target, before);
-        let follows = |stored: &Arc<Stored>| after.is_none_or(|after| is_after(stored, after));
-        (objects, rest) = select(past.into_iter().filter(follows), selected, page_size, max_remaining);
+        let old_objects = undo_changes(current, target, before);
+        let is_after_token = |stored: &Arc<Stored>| after.is_none_or(|after| is_after(stored, after));
+        (objects, rest) =
+            select(old_objects.into_iter().filter(is_after_token), selected, page_size, max_remaining);
         return Ok(page(wanted, objects, rest, selection));
     }
     Ok(page(revision, objects, rest, selection))
@@ -238,10 +239,10 @@ fn is_after(stored: &Stored, (namespace, name): (&str, &str)) -> bool {
 }
 
 /// Reconstructs an earlier state of the collection by undoing the later changes.
-fn past(now: Vec<Arc<Stored>>, target: &Target, mut before: FirstStates) -> Vec<Arc<Stored>> {
+fn undo_changes(current: Vec<Arc<Stored>>, target: &Target, mut before: EarlierVersions) -> Vec<Arc<Stored>> {
     let in_scope = |stored: &Stored| target.namespace.is_empty() || *stored.namespace == *target.namespace;
-    let mut objects: Vec<Arc<Stored>> = Vec::with_capacity(now.len());
-    for stored in now {
+    let mut objects: Vec<Arc<Stored>> = Vec::with_capacity(current.len());
+    for stored in current {
         let key = (Arc::clone(&stored.namespace), Arc::clone(&stored.name));
         match before.remove(&key) {
             None => objects.push(stored),
@@ -254,14 +255,14 @@ fn past(now: Vec<Arc<Stored>>, target: &Target, mut before: FirstStates) -> Vec<
 }
 
 /// The version of each object before its first change, by namespace and name.
-type FirstStates = HashMap<(Arc<str>, Arc<str>), Option<Arc<Stored>>>;
+type EarlierVersions = HashMap<(Arc<str>, Arc<str>), Option<Arc<Stored>>>;
 
 /// Returns the version at `revision` of each object that has changed since that revision.
-fn first_changes(
+fn versions_at(
     store: &Store,
     resource: ResourceId,
     revision: u64,
-) -> Result<FirstStates, crate::store::Gone> {
+) -> Result<EarlierVersions, crate::store::Gone> {
     let mut watch = store.watch(resource, revision)?;
     let mut out = HashMap::new();
     loop {

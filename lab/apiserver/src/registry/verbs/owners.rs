@@ -16,12 +16,12 @@ pub(super) enum Stage {
 }
 
 /// Drops repeated owner references. Returns the text of the warning, if any reference was repeated.
-pub(super) fn dedup(object: &mut Value, seen: Stage) -> Option<String> {
-    let repeated = |object: &Value| {
+pub(super) fn dedup(object: &mut Value, stage: Stage) -> Option<String> {
+    let has_several_owners = |object: &Value| {
         let list = object.pointer("/metadata/ownerReferences").and_then(Value::as_array);
         list.is_some_and(|list| list.len() > 1)
     };
-    if !repeated(object) {
+    if !has_several_owners(object) {
         return None;
     }
     let Some(Value::Array(list)) = meta_mut(object).get_mut("ownerReferences") else { return None };
@@ -35,7 +35,7 @@ pub(super) fn dedup(object: &mut Value, seen: Stage) -> Option<String> {
         first
     });
     let uids = (!dropped.is_empty()).then(|| dropped.join(", "))?;
-    let when = if seen == Stage::Patched { " after mutating admission happens" } else { "" };
+    let when = if stage == Stage::Patched { " after mutating admission happens" } else { "" };
     Some(format!(
         ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in 1.20+, and may \
          reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {uids}"
