@@ -154,7 +154,10 @@ mod tests {
     #[case("/bin/kube-controller-manager --controllers * --controllers -endpointslice", Some(false))]
     #[case("kube-controller-manager --controllers=deployment,not-yet-invented", Some(false))]
     #[case("sh -c start.sh", None)]
-    fn reads_upstreams_command_line(#[case] line: &str, #[case] expected: Option<bool>) {
+    fn the_controllers_flag_is_parsed_from_upstreams_command_line(
+        #[case] line: &str,
+        #[case] expected: Option<bool>,
+    ) {
         let command: Vec<&str> = line.split(' ').collect();
         let pod = json!({"metadata": {}, "spec": {"containers": [{"name": "a", "command": command}]}});
         let pod: Pod = from_value(pod).unwrap();
@@ -165,7 +168,11 @@ mod tests {
     #[case(UPSTREAM, "2026-01-01T00:00:11Z", true)]
     #[case(UPSTREAM, "2026-01-01T00:00:09Z", false)]
     #[case("kubectl-edit", "2026-01-01T00:00:11Z", false)]
-    fn only_a_new_upstream_write_counts(#[case] manager: &str, #[case] time: &str, #[case] expected: bool) {
+    fn upstream_wrote_ignores_old_writes_and_other_managers(
+        #[case] manager: &str,
+        #[case] time: &str,
+        #[case] expected: bool,
+    ) {
         let object = from_value(json!({"managedFields": [{"manager": manager, "time": time}]})).unwrap();
         assert_eq!(upstream_wrote(&object, "2026-01-01T00:00:10Z".parse().unwrap()), expected);
     }

@@ -43,7 +43,7 @@ impl Readiness {
     }
 
     /// Lists the kinds whose caches are stale, if any. The watch errors appear only in the log, because `/readyz` needs no authentication.
-    fn stale(&self) -> Option<String> {
+    fn stale_kinds(&self) -> Option<String> {
         let failures = self.watches.lock().failures();
         let stale = failures.iter().filter(|failure| failure.stale && failure.duration >= STALE_AFTER);
         let kinds: BTreeSet<&str> = stale.map(|failure| failure.resource).collect();
@@ -57,7 +57,7 @@ impl Readiness {
             .iter()
             .filter(|(_, pending)| **pending > 0)
             .map(|(name, _)| name.clone())
-            .chain(self.stale().map(|_| "watches".to_owned()))
+            .chain(self.stale_kinds().map(|_| "watches".to_owned()))
             .collect()
     }
 
@@ -72,7 +72,7 @@ impl Readiness {
             }
             _ => format!("[-]{name} failed: its first list is not complete\n"),
         };
-        let stale = self.stale().map(|kinds| format!("[-]watches failed: stale caches of {kinds}\n"));
+        let stale = self.stale_kinds().map(|kinds| format!("[-]watches failed: stale caches of {kinds}\n"));
         checks.iter().map(line).chain(stale).collect()
     }
 }

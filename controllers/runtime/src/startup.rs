@@ -39,7 +39,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 /// How long a watch waits for the lists that should precede it. A kind that cannot be listed must not hold up the others.
 const EARLIER_LISTS_TIMEOUT: Duration = Duration::from_millis(500);
 
-type Start = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
+type StartController = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A set of controllers. Dropping it stops all of its tasks.
 pub struct Runtime {
@@ -50,7 +50,7 @@ pub struct Runtime {
     queues: BTreeMap<ControllerId, Arc<WorkQueue>>,
     watches: Vec<Watch>,
     /// Each controller, and the watches that it reads.
-    controllers: Vec<(Start, Vec<Watch>)>,
+    controllers: Vec<(StartController, Vec<Watch>)>,
 }
 
 /// The state that is shared by the tasks of a `Runtime` and of its siblings (see `Runtime::sibling`).

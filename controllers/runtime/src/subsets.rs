@@ -95,27 +95,27 @@ fn port(wire: &PortWire, shared: &mut Interners) -> Port {
 #[derive(Debug, Default)]
 pub struct Repacker {
     addresses: Vec<SubsetAddress>,
-    known: HashMap<(Address, Uid), usize>,
+    index_by_key: HashMap<(Address, Uid), usize>,
     by_port: BTreeMap<Option<Port>, BTreeMap<usize, bool>>,
 }
 
 impl Repacker {
     /// Adds an address with these ports. If `ports` is empty, the address goes into a subset without ports.
     pub fn add(&mut self, address: SubsetAddress, ready: bool, ports: &[Port]) {
-        let fresh = self.addresses.len();
-        let index = *self.known.entry(address.key()).or_insert(fresh);
-        if index == fresh {
+        let next_index = self.addresses.len();
+        let index = *self.index_by_key.entry(address.key()).or_insert(next_index);
+        if index == next_index {
             self.addresses.push(address);
         }
         if ports.is_empty() {
-            self.at(None, index, ready);
+            self.add_to_port(None, index, ready);
         }
         for port in ports {
-            self.at(Some(port), index, ready);
+            self.add_to_port(Some(port), index, ready);
         }
     }
 
-    fn at(&mut self, port: Option<&Port>, index: usize, ready: bool) {
+    fn add_to_port(&mut self, port: Option<&Port>, index: usize, ready: bool) {
         let key = port.cloned();
         let entry = self.by_port.entry(key).or_default().entry(index).or_insert(ready);
         *entry &= ready;
@@ -154,7 +154,7 @@ fn sort(addresses: &mut [SubsetAddress]) {
 }
 
 /// The hasher of all digests. Digests are compared only within one process, but must all use the same seed.
-const DIGEST: FixedState = FixedState::with_seed(0);
+const DIGEST_HASHER: FixedState = FixedState::with_seed(0);
 
 /// Hashes the addresses and ports of the subsets. The result does not depend on their order or on the `resourceVersion` in a `targetRef`.
 /// Any other difference almost certainly changes it.
@@ -164,12 +164,12 @@ pub fn digest(subsets: &[Subset]) -> u64 {
     for subset in subsets {
         let mut ports: Vec<&Port> = subset.ports.iter().collect();
         ports.sort();
-        let ports = DIGEST.hash_one(ports);
+        let ports = DIGEST_HASHER.hash_one(ports);
         for (ready, addresses) in [(true, &subset.ready), (false, &subset.not_ready)] {
             for address in addresses {
                 let target = address.target.as_ref().map(Target::unversioned);
                 let all = (ports, ready, &address.ip, &address.hostname, &address.node, target);
-                sum = sum.wrapping_add(DIGEST.hash_one(all));
+                sum = sum.wrapping_add(DIGEST_HASHER.hash_one(all));
             }
         }
     }

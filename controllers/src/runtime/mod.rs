@@ -64,7 +64,7 @@ impl ControllerSet {
         let caches = add_upstream_controllers(&mut endpoints, &mut cidrs, &settings);
         let ledger = ledger.map(|ledger| LedgerControllers::watch(endpoints.sibling(), ledger, &shutdown));
         let mut groups = Groups { runtimes: vec![cidrs], ledger, endpoints };
-        groups.endpoints.spawn(report_filled(groups.first_lists(), &caches, &settings));
+        groups.endpoints.spawn(report_caches_filled(groups.first_lists(), &caches, &settings));
         let stop = shutdown.child_token();
 
         let Some((candidate, mut election)) = election else {
@@ -89,7 +89,7 @@ impl ControllerSet {
             caches.endpoints.take_over();
         }
         groups.add_optional(load_balancer, health);
-        lead(groups.run(&stop), &stop, candidate, election).await
+        run_while_leading(groups.run(&stop), &stop, candidate, election).await
     }
 }
 
@@ -248,7 +248,7 @@ fn add_upstream_controllers(
 }
 
 /// Cancels [`Settings::ready`] when all `lists` are complete.
-fn report_filled(
+fn report_caches_filled(
     lists: BoxFuture<'static, ()>,
     caches: &Arc<Controllers>,
     settings: &Settings,
@@ -269,7 +269,7 @@ fn report_filled(
 }
 
 /// Runs `work` while renewing the Lease. When `stop` is cancelled, the Lease is released after the last write.
-async fn lead(
+async fn run_while_leading(
     work: impl Future<Output = Result<(), JoinError>>,
     stop: &CancellationToken,
     candidate: &Candidate,

@@ -50,17 +50,17 @@ impl Coverage {
     }
 
     /// Waits until every reconcile that has been requested so far has succeeded. Later events cannot prolong the wait.
-    async fn catch_up(&self, progress: &impl Fn(usize)) {
+    async fn wait_for_requested_reconciles(&self, progress: &impl Fn(usize)) {
         let now = Instant::now();
         let waiting =
             || self.controllers.lock().values().map(|started| started.queue.waiting(now).len()).sum();
-        count_down(waiting, progress).await;
+        wait_until_zero(waiting, progress).await;
         drop(self.running.write().await);
-        count_down(|| self.failures.lock().len(), progress).await;
+        wait_until_zero(|| self.failures.lock().len(), progress).await;
     }
 }
 
-async fn count_down(left: impl Fn() -> usize, progress: &impl Fn(usize)) {
+async fn wait_until_zero(left: impl Fn() -> usize, progress: &impl Fn(usize)) {
     while let left @ 1.. = left() {
         progress(left);
         sleep(POLL).await;
@@ -74,12 +74,12 @@ impl Differences {
         while !controllers.iter().all(has_started) {
             sleep(POLL).await;
         }
-        self.coverage.catch_up(&progress).await;
+        self.coverage.wait_for_requested_reconciles(&progress).await;
         if Controller::OF_THE_LEDGER.iter().any(|controller| controllers.contains(&(*controller).into())) {
             // The first reconcile of these controllers has only enqueued their keys.
-            self.coverage.catch_up(&progress).await;
+            self.coverage.wait_for_requested_reconciles(&progress).await;
             sleep(AUDIT_DELAY).await;
-            self.coverage.catch_up(&progress).await;
+            self.coverage.wait_for_requested_reconciles(&progress).await;
         }
     }
 

@@ -18,7 +18,7 @@ const SERVER_SET_FIELDS: [&str; 6] =
 /// Describes a withheld write. The first line has the request and the row of `docs/differences.md` that explains it, and each following
 /// line has a field that it would change in `live`.
 #[must_use]
-pub fn describe(write: &Withheld, live: Option<&Value>, row: Option<&str>) -> String {
+pub fn describe(write: &Withheld, live: Option<&Value>, documented_difference: Option<&str>) -> String {
     let verb = match write.method {
         Method::POST => "create",
         Method::PUT => "update",
@@ -26,8 +26,8 @@ pub fn describe(write: &Withheld, live: Option<&Value>, row: Option<&str>) -> St
         _ => "patch",
     };
     let mut text = format!("would {verb} {}", write.path);
-    if let Some(row) = row {
-        let _ = write!(text, " (docs/differences.md: {row})");
+    if let Some(documented_difference) = documented_difference {
+        let _ = write!(text, " (docs/differences.md: {documented_difference})");
     }
     let fields = changed_fields(write, live);
     for field in fields.iter().take(MAX_FIELDS) {
@@ -57,7 +57,7 @@ pub(super) fn changed_fields(write: &Withheld, live: Option<&Value>) -> Vec<Stri
             compare("", &old, &new, false, &mut fields);
         }
         (&Method::PATCH, live) if write.body.is_array() => {
-            operations(live.unwrap_or(&Value::Null), &write.body, &mut fields);
+            compare_json_patch(live.unwrap_or(&Value::Null), &write.body, &mut fields);
         }
         (&Method::PATCH, Some(live)) => compare("", live, &write.body, true, &mut fields),
         _ => compare("", &Value::Null, &write.body, true, &mut fields),
@@ -91,7 +91,7 @@ fn sort_lists(object: &mut Value) {
 }
 
 /// Adds the fields that a JSON patch (RFC 6902) changes. Its `test` operations are skipped.
-fn operations(live: &Value, patch: &Value, fields: &mut Vec<String>) {
+fn compare_json_patch(live: &Value, patch: &Value, fields: &mut Vec<String>) {
     for operation in patch.as_array().into_iter().flatten() {
         let pointer = operation["path"].as_str().unwrap_or_default();
         let path = pointer.replace('/', ".").replace("~1", "/").replace("~0", "~");
@@ -136,9 +136,9 @@ fn compare_endpoints(path: &str, old: &Endpoints<'_>, new: &Endpoints<'_>, field
     fields.extend(added.map(|(_, after)| format!("{path}[]: {after}")));
 }
 
-/// Adds the fields in which `new` differs from `old`. If `partial` is true, `new` is a patch, and the fields that it omits are unchanged.
-fn compare(path: &str, old: &Value, new: &Value, partial: bool, fields: &mut Vec<String>) {
-    if !partial && let Some((old, new)) = endpoints(old).zip(endpoints(new)) {
+/// Adds the fields in which `new` differs from `old`. If `is_patch` is true, `new` is a patch, and the fields that it omits are unchanged.
+fn compare(path: &str, old: &Value, new: &Value, is_patch: bool, fields: &mut Vec<String>) {
+    if !is_patch && let Some((old, new)) = endpoints(old).zip(endpoints(new)) {
         compare_endpoints(path, &old, &new, fields);
         return;
     }
@@ -146,9 +146,9 @@ fn compare(path: &str, old: &Value, new: &Value, partial: bool, fields: &mut Vec
     match (old, new) {
         (_, Value::Object(after)) if !after.is_empty() => {
             for (key, value) in after.iter().filter(|(key, _)| !set_by_server(key)) {
-                compare(&format!("{path}.{key}"), &old[key], value, partial, fields);
+                compare(&format!("{path}.{key}"), &old[key], value, is_patch, fields);
             }
-            let removed = old.as_object().filter(|_| !partial).into_iter().flatten();
+            let removed = old.as_object().filter(|_| !is_patch).into_iter().flatten();
             for (key, value) in removed.filter(|(key, _)| !after.contains_key(*key)) {
                 if let Some(removed) = endpoints(value) {
                     compare_endpoints(&format!("{path}.{key}"), &removed, &Endpoints::new(), fields);
@@ -159,7 +159,7 @@ fn compare(path: &str, old: &Value, new: &Value, partial: bool, fields: &mut Vec
         }
         (Value::Array(before), Value::Array(after)) if before.len() == after.len() => {
             for (i, (before, after)) in before.iter().zip(after).enumerate() {
-                compare(&format!("{path}[{i}]"), before, after, partial, fields);
+                compare(&format!("{path}[{i}]"), before, after, is_patch, fields);
             }
         }
         (Value::Array(before), Value::Array(after)) => {
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn order_and_the_label_of_newer_versions_are_not_changes() {
+    fn changed_fields_ignores_list_order_and_a_new_managed_by_label() {
         let (tcp, udp) = (json!({"name": "a", "protocol": "TCP"}), json!({"name": "b", "protocol": "UDP"}));
         let live = json!({"metadata": {"name": "s"}, "subsets": [{"ports": [udp]},
             {"ports": [udp, tcp], "addresses": [{"ip": "10.0.0.2"}, {"ip": "10.0.0.1"}]}]});

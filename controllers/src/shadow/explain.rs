@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::CONCURRENT_READS;
 use super::describe::describe;
-use super::write::{READ, Withheld};
+use super::write::{READ_TIMEOUT, Withheld};
 
 /// The maximum number of reads for one difference.
 const MAX_READS: usize = 16;
@@ -19,30 +19,31 @@ const MAX_CACHED_READS: usize = 64;
 
 /// Passes each write to `report`, with its [description](describe()) and the row of `docs/differences.md` that explains it.
 pub async fn explain(client: &Client, writes: &[Withheld], mut report: impl FnMut(&Withheld, String)) {
-    let mut around = Around::new();
+    let mut related_objects = Around::new();
     for batch in writes.chunks(CONCURRENT_READS) {
         let objects = join_all(batch.iter().map(|write| write.live(client))).await;
         for (write, live) in batch.iter().zip(objects) {
-            if around.len() > MAX_CACHED_READS {
-                around.clear();
+            if related_objects.len() > MAX_CACHED_READS {
+                related_objects.clear();
             }
-            let row = row(client, write, live.as_ref(), &mut around).await;
-            report(write, describe(write, live.as_ref(), row));
+            let documented = documented_difference(client, write, live.as_ref(), &mut related_objects).await;
+            report(write, describe(write, live.as_ref(), documented));
         }
-        // Creates need no read, and thousands of them must not block the watches.
+        // A create has no live object to read, so a batch of creates may never wait for I/O. Yield, so that thousands of creates do not
+        // starve the watches.
         tokio::task::yield_now().await;
     }
 }
 
-async fn row(
+async fn documented_difference(
     client: &Client,
     write: &Withheld,
     live: Option<&Value>,
-    around: &mut Around,
+    related_objects: &mut Around,
 ) -> Option<&'static str> {
     let difference = Difference { method: write.method.as_str(), path: &write.path, body: &write.body, live };
     for _ in 0..=MAX_READS {
-        let path = match name(&difference, around) {
+        let path = match name(&difference, related_objects) {
             Named::Known(row) => return Some(row),
             Named::New => return None,
             Named::Read(path) => path,
@@ -54,13 +55,13 @@ async fn row(
             "application/json".to_owned()
         };
         let request = Request::get(&path).header(header::ACCEPT, accept).body(Vec::new()).ok()?;
-        let found = match timeout(READ, client.request(request)).await.ok()? {
+        let found = match timeout(READ_TIMEOUT, client.request(request)).await.ok()? {
             Ok(found) => Some(found),
             Err(kube::Error::Api(status)) if status.code == 404 => None,
             // An object that cannot be read explains nothing.
             Err(_) => return None,
         };
-        around.insert(path, found);
+        related_objects.insert(path, found);
     }
     None
 }

@@ -43,9 +43,9 @@ impl Plan {
         // comparison shows whether it is still the same difference.
         let moved = previous
             .values()
-            .filter(|known| known.write.method == Method::PUT)
-            .filter(|known| writes.iter().all(|write| write.path != known.write.path))
-            .min_by_key(|known| known.first)
+            .filter(|tracked| tracked.write.method == Method::PUT)
+            .filter(|tracked| writes.iter().all(|write| write.path != tracked.write.path))
+            .min_by_key(|tracked| tracked.first)
             .cloned();
         for write in writes {
             let mut id = (format!("{} {}", write.method, write.path), 0);
@@ -54,11 +54,11 @@ impl Plan {
             }
             let inherit = || moved.clone().filter(|_| write.method == Method::PUT);
             let difference = match previous.remove(&id).or_else(inherit) {
-                Some(known) => Difference {
-                    replanned: known.replanned || known.write != write,
+                Some(tracked) => Difference {
+                    replanned: tracked.replanned || tracked.write != write,
                     write,
                     last: now,
-                    ..known
+                    ..tracked
                 },
                 None => Difference::new(write, now),
             };
@@ -67,8 +67,8 @@ impl Plan {
     }
 
     /// The time until the key has to be planned again, which is when the next grace period ends.
-    pub(super) fn next(&self, grace: Duration) -> Option<Duration> {
-        let left = self.0.values().map(|known| grace.saturating_sub(known.age()));
+    pub(super) fn time_until_replan(&self, grace: Duration) -> Option<Duration> {
+        let left = self.0.values().map(|tracked| grace.saturating_sub(tracked.age()));
         left.map(|left| if left.is_zero() { RESYNC } else { left.min(RESYNC) }).min()
     }
 
@@ -79,14 +79,14 @@ impl Plan {
         let fields: BTreeSet<String> = changed_fields(&write, Some(live)).into_iter().collect();
         if fields.is_empty() {
             self.0.remove(id);
-        } else if let Some(known) = self.0.get_mut(id) {
-            match &mut known.fields {
+        } else if let Some(tracked) = self.0.get_mut(id) {
+            match &mut tracked.fields {
                 Some(earlier) if earlier.is_disjoint(&fields) => {
                     *earlier = fields;
-                    (known.first, known.reported) = (known.last, false);
+                    (tracked.first, tracked.reported) = (tracked.last, false);
                 }
                 Some(earlier) => earlier.retain(|field| fields.contains(field)),
-                None => known.fields = Some(fields),
+                None => tracked.fields = Some(fields),
             }
         }
     }
@@ -119,7 +119,7 @@ impl Difference {
         is_update && (self.replanned || (self.outlasted(grace) && !self.reported))
     }
 
-    pub(super) fn needs_namespace(&self, grace: Duration) -> bool {
+    pub(super) fn needs_namespace_check(&self, grace: Duration) -> bool {
         self.write.method == Method::POST
             && (self.terminating.is_none() || (self.outlasted(grace) && !self.reported))
     }

@@ -69,7 +69,7 @@ impl Differences {
         }
         let plan = plans.entry(key.to_owned()).or_default();
         plan.replace(writes, now);
-        plan.next(self.grace)
+        plan.time_until_replan(self.grace)
     }
 
     /// Compares the updates that have changed, or are about to be reported, with the live objects.
@@ -88,9 +88,9 @@ impl Differences {
     fn take_unverified(&self, grace: Duration) -> Vec<(String, WriteId, Withheld)> {
         let mut writes = Vec::new();
         for (key, plan) in &mut *self.plans.lock() {
-            for (id, known) in plan.0.iter_mut().filter(|(_, known)| known.needs_comparison(grace)) {
-                known.replanned = false;
-                writes.push((key.clone(), id.clone(), known.write.clone()));
+            for (id, tracked) in plan.0.iter_mut().filter(|(_, tracked)| tracked.needs_comparison(grace)) {
+                tracked.replanned = false;
+                writes.push((key.clone(), id.clone(), tracked.write.clone()));
             }
         }
         writes
@@ -100,9 +100,9 @@ impl Differences {
     /// controller could resolve those differences.
     async fn verify_namespaces(&self, client: &Client, grace: Duration) {
         let mut namespaces = BTreeSet::new();
-        self.for_each(|known| {
-            if known.needs_namespace(grace) {
-                namespaces.extend(known.write.namespace().map(str::to_owned));
+        self.for_each(|tracked| {
+            if tracked.needs_namespace_check(grace) {
+                namespaces.extend(tracked.write.namespace().map(str::to_owned));
             }
         });
         let reads = stream::iter(namespaces).map(|namespace| async move {
@@ -110,11 +110,12 @@ impl Differences {
             (namespace, live.is_some_and(|live| live["metadata"]["deletionTimestamp"].is_string()))
         });
         let terminating: BTreeMap<String, bool> = reads.buffer_unordered(CONCURRENT_READS).collect().await;
-        self.for_each(|known| {
-            if known.needs_namespace(grace)
-                && let Some(found) = known.write.namespace().and_then(|namespace| terminating.get(namespace))
+        self.for_each(|tracked| {
+            if tracked.needs_namespace_check(grace)
+                && let Some(found) =
+                    tracked.write.namespace().and_then(|namespace| terminating.get(namespace))
             {
-                known.terminating = Some(*found);
+                tracked.terminating = Some(*found);
             }
         });
     }
@@ -131,7 +132,7 @@ impl Differences {
     /// The number of differences that had appeared by `time`, and that no plan has confirmed or ended yet.
     fn undecided(&self, grace: Duration, time: Instant) -> usize {
         let mut count = 0;
-        self.for_each(|known| count += usize::from(known.first <= time && !known.outlasted(grace)));
+        self.for_each(|tracked| count += usize::from(tracked.first <= time && !tracked.outlasted(grace)));
         count
     }
 
@@ -144,12 +145,12 @@ impl Differences {
     pub fn lasting(&self, grace: Duration, _now: Instant) -> Vec<Withheld> {
         let mut lasting = Vec::new();
         let mut count = 0;
-        self.for_each(|known| {
-            if known.outlasted(grace) && known.terminating != Some(true) {
+        self.for_each(|tracked| {
+            if tracked.outlasted(grace) && tracked.terminating != Some(true) {
                 count += 1;
-                if !std::mem::replace(&mut known.reported, true) {
+                if !std::mem::replace(&mut tracked.reported, true) {
                     self.seen.inc();
-                    lasting.push(known.write.clone());
+                    lasting.push(tracked.write.clone());
                 }
             }
         });

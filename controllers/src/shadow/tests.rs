@@ -34,7 +34,7 @@ fn a_difference_lasts_until_a_plan_replaces_it() {
 }
 
 /// Runs the controllers at one request a second. The server has these `lists`, by resource, and denies all other reads.
-fn shadow(lists: Value) -> (Arc<Differences>, Client) {
+fn start_shadow(lists: Value) -> (Arc<Differences>, Client) {
     let server = service_fn(move |request: Request<Body>| {
         let items =
             lists[request.uri().path().rsplit('/').next().unwrap()].as_array().cloned().unwrap_or_default();
@@ -61,7 +61,7 @@ async fn every_write_is_reported_whatever_the_rate_limit() {
         json!({"metadata": {"namespace": "shop", "name": format!("web-{number}"), "uid": "u"},
             "spec": {"selector": {"app": "web"}, "ipFamilies": ["IPv4", "IPv6"], "ports": [{"port": 80}]}})
     };
-    let (differences, client) = shadow(json!({"services": (0..300).map(service).collect::<Value>()}));
+    let (differences, client) = start_shadow(json!({"services": (0..300).map(service).collect::<Value>()}));
     let comparison = async {
         differences.all_planned(&Controller::ALL.map(Into::into), |_| {}).await;
         differences.all_decided(&client, |_| {}).await;
@@ -76,11 +76,11 @@ async fn every_write_is_reported_whatever_the_rate_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_cannot_be_planned_is_named() {
+async fn gives_up_reports_the_key_that_cannot_be_planned() {
     // The mirroring controller has to read an object with this label.
     let objects = json!([{"metadata": {"namespace": "shop", "name": "web", "uid": "u",
         "labels": {"endpoints.kubernetes.io/managed-by": "endpoint-controller"}}, "spec": {}}]);
-    let (differences, _) = shadow(json!({"services": objects, "endpoints": objects}));
+    let (differences, _) = start_shadow(json!({"services": objects, "endpoints": objects}));
     let controllers = Controller::ALL.map(Into::into);
     tokio::select! {
         () = differences.all_planned(&controllers, |_| {}) => panic!("the comparison counts as complete"),
@@ -89,7 +89,7 @@ async fn a_key_that_cannot_be_planned_is_named() {
 }
 
 /// Simulates one minute, and counts the reported differences. For each second, `state` returns the planned object and the live object.
-fn reports(state: impl Fn(u64) -> (Value, Value)) -> u64 {
+fn count_reported(state: impl Fn(u64) -> (Value, Value)) -> u64 {
     let (differences, grace, start) = (Differences::default(), Duration::from_secs(10), Instant::now());
     for second in 0..60 {
         let ((body, live), now) = (state(second), start + Duration::from_secs(second));
@@ -105,18 +105,18 @@ fn reports(state: impl Fn(u64) -> (Value, Value)) -> u64 {
 
 #[test]
 fn a_series_of_brief_differences_is_not_reported() {
-    assert_eq!(reports(|second| (json!({"pod": second + 1}), json!({"pod": second}))), 0);
+    assert_eq!(count_reported(|second| (json!({"pod": second + 1}), json!({"pod": second}))), 0);
 }
 
 #[test]
 fn an_empty_diff_is_not_reported() {
-    assert_eq!(reports(|_| (json!({"pod": 1}), json!({"pod": 1}))), 0);
+    assert_eq!(count_reported(|_| (json!({"pod": 1}), json!({"pod": 1}))), 0);
 }
 
 #[test]
 fn a_persistent_difference_in_a_busy_object_is_reported_once() {
     assert_eq!(
-        reports(|second| (json!({"pod": second + 1, "port": 1}), json!({"pod": second, "port": 2}))),
+        count_reported(|second| (json!({"pod": second + 1, "port": 1}), json!({"pod": second, "port": 2}))),
         1
     );
 }
@@ -133,7 +133,7 @@ fn a_wrong_endpoint_is_reported_although_its_position_changes() {
         let others = (first..70).map(|number| endpoint(number, true));
         json!({"endpoints": others.chain([endpoint(99, ready)]).collect::<Value>()})
     };
-    assert_eq!(reports(|second| (slice(second + second % 2, false), slice(second, true))), 1);
+    assert_eq!(count_reported(|second| (slice(second + second % 2, false), slice(second, true))), 1);
 }
 
 #[test]
@@ -142,8 +142,8 @@ fn a_missing_endpoint_is_reported_although_its_slice_changes() {
         let name = format!("slice-{}", second % 3);
         (json!({"name": name, "endpoints": [endpoint(number, true)]}), json!({"name": name}))
     };
-    assert_eq!(reports(|second| missing(second, 99)), 1);
-    assert_eq!(reports(|second| missing(second, second)), 0);
+    assert_eq!(count_reported(|second| missing(second, 99)), 1);
+    assert_eq!(count_reported(|second| missing(second, second)), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,7 +164,8 @@ async fn slices_that_could_be_merged_are_not_a_difference() {
     let service = json!({"metadata": {"namespace": "shop", "name": "web", "uid": "u"},
         "spec": {"selector": {"app": "web"}, "clusterIP": "10.96.0.9", "ipFamilies": ["IPv4"],
             "ports": [{"port": 80, "targetPort": 80, "protocol": "TCP"}]}});
-    let (differences, _) = shadow(json!({"services": [service], "nodes": [{"metadata": {"name": "node"}}],
+    let (differences, _) =
+        start_shadow(json!({"services": [service], "nodes": [{"metadata": {"name": "node"}}],
         "pods": [pod(1), pod(2)], "endpointslices": [slice(1), slice(2)]}));
     tokio::time::sleep(Duration::from_mins(2)).await;
     let lasting = differences.lasting(OVER, Instant::now());
@@ -191,7 +192,7 @@ async fn a_create_in_a_terminating_namespace_is_not_a_difference() {
 }
 
 #[test]
-fn the_namespace_is_that_of_the_object() {
+fn is_in_matches_only_the_namespace_segment_of_the_path() {
     assert!(write("/api/v1/namespaces/demo/endpoints/hello").is_in("demo"));
     for path in [
         "/api/v1/namespaces/other/endpoints/demo",

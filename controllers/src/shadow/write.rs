@@ -7,7 +7,7 @@ use kube::Client;
 use serde_json::Value;
 
 /// The time limit of a read. A difference is reported even if its object cannot be read.
-pub(super) const READ: Duration = Duration::from_secs(10);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A write that was not sent.
 #[derive(Debug, Clone, PartialEq)]
@@ -42,5 +42,5 @@ impl Withheld {
 
 pub(super) async fn get(client: &Client, path: &str) -> Option<Value> {
     let read = client.request(Request::get(path).body(Vec::new()).ok()?);
-    tokio::time::timeout(READ, read).await.ok()?.ok()
+    tokio::time::timeout(READ_TIMEOUT, read).await.ok()?.ok()
 }

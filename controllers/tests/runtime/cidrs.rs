@@ -37,7 +37,7 @@ struct Server {
     /// One permit for each patch that gets a response.
     patches: Semaphore,
     /// How many of the first patches fail because of another client's write that the watch has not delivered yet.
-    overtaken: usize,
+    conflicts: usize,
     patched: AtomicUsize,
     /// The time of each list of ServiceCIDRs. These lists fail if `ranges` is zero.
     listed: Mutex<Vec<Instant>>,
@@ -48,9 +48,9 @@ impl Server {
         Arc::new(Self::with(ranges, patches, 0))
     }
 
-    fn with(ranges: usize, patches: usize, overtaken: usize) -> Self {
+    fn with(ranges: usize, patches: usize, conflicts: usize) -> Self {
         let (patches, patched, listed) = (Semaphore::new(patches), AtomicUsize::new(0), Mutex::default());
-        Self { ranges, patches, overtaken, patched, listed }
+        Self { ranges, patches, conflicts, patched, listed }
     }
 
     fn client(self: &Arc<Self>) -> kube::Client {
@@ -74,7 +74,7 @@ impl Server {
         if *method == Method::PATCH {
             let before = self.patched.fetch_add(1, Ordering::Relaxed);
             self.patches.acquire().await.unwrap().forget();
-            if before < self.overtaken {
+            if before < self.conflicts {
                 return text(422, TEST_FAILED);
             }
             let name = path.split('/').nth(5).unwrap();
@@ -158,7 +158,7 @@ impl Write for Lines {
 }
 
 /// Captures the log until the guard is dropped.
-fn logged() -> (Lines, tracing::subscriber::DefaultGuard) {
+fn capture_lines() -> (Lines, tracing::subscriber::DefaultGuard) {
     let lines = Lines::default();
     let written = lines.clone();
     let log = tracing_subscriber::fmt()
@@ -173,21 +173,21 @@ fn logged() -> (Lines, tracing::subscriber::DefaultGuard) {
 #[tokio::test(start_paused = true)]
 async fn a_conflict_over_the_finalizer_logs_no_warning() {
     let server = Arc::new(Server::with(1, 1000, 3));
-    let (shutdown, (lines, _log)) = (CancellationToken::new(), logged());
+    let (shutdown, (lines, _log)) = (CancellationToken::new(), capture_lines());
     let running = tokio::spawn(start(server.client(), settings(Metrics::default()), shutdown.clone()));
     tokio::time::sleep(Duration::from_mins(1)).await;
     shutdown.cancel();
     running.await.unwrap().unwrap();
     let lines: Vec<String> = lines.0.lock().iter().map(|(_, line)| line.clone()).collect();
-    let of_writes = |line: &&String| line.contains("verb=\"patch\"");
-    assert_eq!(lines.iter().filter(of_writes).count(), 3, "the write is retried: {lines:#?}");
+    let is_patch_line = |line: &&String| line.contains("verb=\"patch\"");
+    assert_eq!(lines.iter().filter(is_patch_line).count(), 3, "the write is retried: {lines:#?}");
     assert_eq!(server.patched.load(Ordering::Relaxed), 4, "the retries stop after a successful write");
-    assert!(!lines.iter().filter(of_writes).any(|line| line.contains("WARN")), "{lines:#?}");
+    assert!(!lines.iter().filter(is_patch_line).any(|line| line.contains("WARN")), "{lines:#?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_watch_is_retried_at_the_logged_time() {
-    let (server, shutdown, (lines, _log)) = (Server::new(0, 0), CancellationToken::new(), logged());
+    let (server, shutdown, (lines, _log)) = (Server::new(0, 0), CancellationToken::new(), capture_lines());
     let running = tokio::spawn(start(server.client(), settings(Metrics::default()), shutdown.clone()));
     tokio::time::sleep(Duration::from_mins(2)).await;
     shutdown.cancel();
@@ -202,10 +202,10 @@ async fn a_failed_watch_is_retried_at_the_logged_time() {
         logged_delays.len()
     );
     for ((at, wait), next) in logged_delays.iter().zip(&tried[1..]) {
-        let off = (*at + *wait).duration_since(*next).max(next.duration_since(*at + *wait));
+        let deviation = (*at + *wait).duration_since(*next).max(next.duration_since(*at + *wait));
         // Durations of a second or more are logged to a tenth of a second.
         assert!(
-            off <= Duration::from_millis(101),
+            deviation <= Duration::from_millis(101),
             "the logged delay was {wait:?}, but the actual delay was {:?}",
             next.duration_since(*at)
         );

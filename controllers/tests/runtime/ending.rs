@@ -56,7 +56,7 @@ async fn an_unresponsive_server_does_not_delay_shutdown() {
     );
 }
 
-fn elected() -> Settings {
+fn settings_with_election() -> Settings {
     let candidate = Candidate {
         namespace: "kube-system".into(),
         name: "lease".into(),
@@ -81,7 +81,11 @@ async fn an_election_without_responses_is_retried_until_shutdown() {
         std::future::pending::<Result<Response<Body>, Infallible>>()
     });
     let shutdown = CancellationToken::new();
-    let set = tokio::spawn(start(kube::Client::new(service, "default"), elected(), shutdown.clone()));
+    let set = tokio::spawn(start(
+        kube::Client::new(service, "default"),
+        settings_with_election(),
+        shutdown.clone(),
+    ));
     tokio::time::sleep(Duration::from_secs(40)).await;
     assert!(tries.load(Ordering::Relaxed) >= 3, "an attempt that gets no response is retried");
     let shutdown_start = tokio::time::Instant::now();
@@ -124,7 +128,11 @@ async fn a_lease_that_another_client_edited_is_kept() {
         }
     });
     let shutdown = CancellationToken::new();
-    let set = tokio::spawn(start(kube::Client::new(service, "default"), elected(), shutdown.clone()));
+    let set = tokio::spawn(start(
+        kube::Client::new(service, "default"),
+        settings_with_election(),
+        shutdown.clone(),
+    ));
     for _ in 0..3 {
         writes.recv().await.expect("the controller gave up after a conflict");
     }

@@ -24,7 +24,7 @@ struct Script {
     queries: Arc<Mutex<Vec<String>>>,
     ended: Arc<Notify>,
     /// The successive responses to requests for the server's current resource version. Once they are used up, the version is `u32::MAX`.
-    at: Arc<Mutex<VecDeque<u32>>>,
+    current_versions: Arc<Mutex<VecDeque<u32>>>,
 }
 
 impl Script {
@@ -40,7 +40,7 @@ impl Script {
             async move {
                 let query = request.uri().query().unwrap_or_default();
                 if query == "limit=1" {
-                    let at = script.at.lock().pop_front().unwrap_or(u32::MAX);
+                    let at = script.current_versions.lock().pop_front().unwrap_or(u32::MAX);
                     let body = format!(r#"{{"metadata":{{"resourceVersion":"{at}"}},"items":[]}}"#);
                     return Ok(Response::new(Body::from(body.into_bytes())));
                 }
@@ -197,7 +197,7 @@ async fn a_list_after_an_outage_is_not_delayed() {
 
 #[rstest::rstest]
 #[tokio::test(start_paused = true)]
-async fn lists_replace_a_watch_that_keeps_being_rejected(#[values(403, 500)] code: u16) {
+async fn a_watch_that_keeps_being_rejected_falls_back_to_relisting(#[values(403, 500)] code: u16) {
     let mut responses = vec![(200, EMPTY)];
     responses.extend([(code, ""); 5]);
     responses.extend([(200, LATER), (code, ""), (200, LATER)]);
@@ -290,10 +290,10 @@ async fn a_failed_watch_is_reported_and_resumes_after_a_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_undecodable_object_is_named_and_skipped() {
-    let odd = r#"{"type":"MODIFIED","object":{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":{"conditions":7}}}"#;
+async fn an_undecodable_object_is_reported_by_name_and_skipped() {
+    let undecodable = r#"{"type":"MODIFIED","object":{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":{"conditions":7}}}"#;
     let list = r#"{"metadata":{"resourceVersion":"5"},"items":[{"metadata":{"name":"bad","namespace":"n"},"spec":7},{"metadata":{"name":"a","resourceVersion":"3"}}]}"#;
-    let events = format!("{odd}\n") + &pod("ADDED", "b", 9);
+    let events = format!("{undecodable}\n") + &pod("ADDED", "b", 9);
     // The list is requested a second time, to decode each object separately.
     let script = Script::new(&[(200, list), (200, list), (200, &events)]);
     let mut observed = collect_events(&script, ObjectKind::Pods).await;
@@ -303,14 +303,14 @@ async fn an_undecodable_object_is_named_and_skipped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_undecodable_event_is_requested_again_and_named() {
-    let odd = r#"{"type":"MODIFIED","object":{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":{"conditions":7}}}"#;
-    let events = format!("{odd}\n") + &pod("ADDED", "b", 9);
+async fn an_undecodable_event_is_requested_again_and_reported_by_name() {
+    let undecodable = r#"{"type":"MODIFIED","object":{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":{"conditions":7}}}"#;
+    let events = format!("{undecodable}\n") + &pod("ADDED", "b", 9);
     let script = Script::new(&[
         (200, EMPTY),
         (200, &(pod("ADDED", "a", 6) + &events)),
         (200, &events),
-        (200, &odd.replace('8', "10")),
+        (200, &undecodable.replace('8', "10")),
     ]);
     let mut observed = collect_events(&script, ObjectKind::Pods).await;
     let failure = observed.remove(3);
@@ -324,15 +324,15 @@ async fn an_undecodable_event_is_requested_again_and_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_may_begin_with_its_object() {
-    let turned = |kind: &str, version: u32| {
+async fn an_event_is_decoded_if_its_object_precedes_its_type() {
+    let object_first = |kind: &str, version: u32| {
         let metadata = format!(r#"{{"name":"a","namespace":"n","resourceVersion":"{version}"}}"#);
         format!(r#"{{"object":{{"metadata":{metadata}}},"type":"{kind}"}}"#) + "\n"
     };
     let bookmark =
         r#"{"object":{"kind":"Pod","apiVersion":"v1","metadata":{"resourceVersion":"9"}},"type":"BOOKMARK"}"#;
     let gone = r#"{"object":{"kind":"Status","code":410,"message":"too old"},"type":"ERROR"}"#;
-    let events = turned("ADDED", 6) + &pod("MODIFIED", "a", 7) + &turned("DELETED", 8);
+    let events = object_first("ADDED", 6) + &pod("MODIFIED", "a", 7) + &object_first("DELETED", 8);
     let script = Script::new(&[
         (200, EMPTY),
         (200, &format!("{events}{bookmark}\n")),
@@ -375,11 +375,11 @@ async fn a_watch_reports_an_invalid_line_and_resumes_from_the_last_event() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_ignores_a_truncated_last_line() {
-    for half in [r#"{"type":"ADDED","obj"#, r#"{"object":{"metadata":{"name":"b""#, r#"{"ty"#] {
+    for truncated in [r#"{"type":"ADDED","obj"#, r#"{"object":{"metadata":{"name":"b""#, r#"{"ty"#] {
         let lost = pod("ADDED", "b", 7);
-        let script = Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + half)), (200, &lost)]);
+        let script = Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + truncated)), (200, &lost)]);
         let observed = collect_events(&script, ObjectKind::Pods).await;
-        assert_eq!(observed, ["list", "end", "seen 6", "seen 7"], "{half}");
+        assert_eq!(observed, ["list", "end", "seen 6", "seen 7"], "{truncated}");
     }
 }
 
@@ -447,7 +447,7 @@ fn slices(version: u32, slice: u32, ip: &str) -> String {
 async fn a_restored_server_is_relisted() {
     let script =
         Script::new(&[(200, &slices(90, 80, "10.0.0.1")), (200, ""), (200, &slices(50, 40, "10.0.0.2"))]);
-    *script.at.lock() = [50].into();
+    *script.current_versions.lock() = [50].into();
     let observed = collect_events(&script, ObjectKind::Slices).await;
     assert_eq!(
         observed,

@@ -24,7 +24,7 @@ type Responses = VecDeque<(u16, String)>;
 struct Script {
     responses: Arc<Mutex<BTreeMap<&'static str, Responses>>>,
     /// The successive responses to requests for the server's current resource version. Once they are used up, the version is `u32::MAX`.
-    at: Arc<Mutex<VecDeque<u32>>>,
+    current_versions: Arc<Mutex<VecDeque<u32>>>,
 }
 
 impl Script {
@@ -44,7 +44,7 @@ impl Script {
             Ok(Response::builder().status(code).body(Body::from(body.into_bytes())).unwrap())
         };
         if query == "limit=1" {
-            let at = self.at.lock().pop_front().unwrap_or(u32::MAX);
+            let at = self.current_versions.lock().pop_front().unwrap_or(u32::MAX);
             return respond(200, list(at, &[]).1);
         }
         let next = self.responses.lock().get_mut(kind.as_str()).and_then(Responses::pop_front);
@@ -81,14 +81,14 @@ fn service(name: &str, version: u32, ip: &str) -> Value {
         "spec": {"type": "ClusterIP", "clusterIP": ip, "clusterIPs": [ip]}})
 }
 
-fn address(ip: &str, version: u32, of: &str) -> Value {
+fn address(ip: &str, version: u32, owner: &str) -> Value {
     json!({"metadata": {"name": ip, "uid": format!("uid-{ip}"), "resourceVersion": version.to_string()},
-        "spec": {"parentRef": {"resource": "services", "namespace": "shop", "name": of}}})
+        "spec": {"parentRef": {"resource": "services", "namespace": "shop", "name": owner}}})
 }
 
-fn node_port(port: u16, version: u32, of: &str) -> Value {
+fn node_port(port: u16, version: u32, owner: &str) -> Value {
     json!({"metadata": {"name": port.to_string(), "uid": format!("uid-{port}"), "resourceVersion": version.to_string()},
-        "spec": {"protocols": ["TCP"], "parentRef": {"resource": "services", "namespace": "shop", "name": of}}})
+        "spec": {"protocols": ["TCP"], "parentRef": {"resource": "services", "namespace": "shop", "name": owner}}})
 }
 
 /// A ledger that watches a scripted API server.
@@ -111,10 +111,10 @@ impl WatchedLedger {
         let ledger = Ledger::new("30000-30009".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
         let metrics = WatchMetrics::register(&mut registry);
         let wanted = WatchOptions { pools: true };
-        let (fed, work) =
+        let (watches, work) =
             watch_cluster(&script.client(), &ledger, wanted, metrics, Arc::default(), end.clone());
         tokio::spawn(work);
-        Self { ledger, registry, complete: fed.complete, end }
+        Self { ledger, registry, complete: watches.complete, end }
     }
 
     /// Waits until the condition holds. The paused clock advances only while all tasks are idle.
@@ -135,14 +135,14 @@ impl WatchedLedger {
     }
 }
 
-fn of(name: &str) -> ServiceKey {
+fn service_key(name: &str) -> ServiceKey {
     ServiceKey::new("shop", name)
 }
 
 /// The version and the address of a Service.
 fn cached(cache: &LedgerCache, name: &str) -> Option<(u64, String)> {
     cache
-        .service(&of(name))
+        .service(&service_key(name))
         .map(|facts| (facts.version, facts.addresses().first().map(ToString::to_string).unwrap_or_default()))
 }
 
@@ -180,12 +180,12 @@ async fn a_rejected_watch_version_triggers_a_relist() {
 /// After etcd is restored from a backup, resource versions continue from the backup, and all later changes are lost.
 #[tokio::test(start_paused = true)]
 async fn a_restored_server_replaces_the_cache() {
-    let (young, created_later) = (service("a", 101, "10.96.0.8"), service("b", 95, "10.96.0.9"));
+    let (modified, created_later) = (service("a", 101, "10.96.0.8"), service("b", 95, "10.96.0.9"));
     let script = Script::of(
         "services",
         [
             list(100, &[service("a", 90, "10.96.0.7"), created_later]),
-            events(&[("MODIFIED", &young)]),
+            events(&[("MODIFIED", &modified)]),
             list(50, &[service("a", 40, "10.96.0.6")]),
             events(&[("MODIFIED", &service("a", 51, "10.96.0.5"))]),
         ],
@@ -207,7 +207,7 @@ async fn a_restored_server_replaces_the_cache() {
         ],
     );
     // Each of the three watches requests the current version after it closes. After that, the server's version is ahead again.
-    *script.at.lock() = [50, 50, 50].into();
+    *script.current_versions.lock() = [50, 50, 50].into();
     let watched = WatchedLedger::new(&script);
     watched
         .until("the watch has resumed", |cache| cached(cache, "a") == Some((51, "10.96.0.5".to_owned())))
@@ -216,7 +216,7 @@ async fn a_restored_server_replaces_the_cache() {
         watched
             .until("the record matches the restored state", |cache| {
                 let entry = cache.record(kind, name);
-                entry.is_some_and(|entry| entry.version == 30 && entry.parent == Some(of("c")))
+                entry.is_some_and(|entry| entry.version == 30 && entry.parent == Some(service_key("c")))
             })
             .await;
     }
@@ -238,22 +238,22 @@ async fn a_newer_list_of_older_objects_replaces_the_cache() {
     watched
         .until("the restored Service", |cache| cached(cache, "a") == Some((40, "10.96.0.6".to_owned())))
         .await;
-    watched.until("the restored entries", |cache| cache.records_of(&of("c")).count() == 2).await;
+    watched.until("the restored entries", |cache| cache.records_of(&service_key("c")).count() == 2).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_object_does_not_affect_others() {
     let mut broken = service("broken", 8, "10.96.0.6");
     broken["spec"]["ports"] = json!("eighty");
-    let mut spoilt = service("a", 21, "10.96.0.9");
-    spoilt["spec"]["clusterIPs"] = json!(7);
+    let mut undecodable = service("a", 21, "10.96.0.9");
+    undecodable["spec"]["clusterIPs"] = json!(7);
     let script = Script::of(
         "services",
         [
             // The list is requested a second time, to decode each object separately.
             list(9, &[broken.clone(), service("a", 7, "10.96.0.7")]),
             list(9, &[broken, service("a", 7, "10.96.0.7")]),
-            events(&[("MODIFIED", &spoilt), ("ADDED", &service("b", 22, "10.96.0.8"))]),
+            events(&[("MODIFIED", &undecodable), ("ADDED", &service("b", 22, "10.96.0.8"))]),
         ],
     );
     let watched = WatchedLedger::new(&script);
@@ -270,12 +270,12 @@ async fn an_undecodable_object_does_not_affect_others() {
 /// it skips the object and counts it.
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_event_does_not_affect_later_ones() {
-    let mut spoilt = service("a", 21, "10.96.0.9");
-    spoilt["spec"] = json!([]);
-    let of_watch = [("MODIFIED", &spoilt), ("ADDED", &service("b", 22, "10.96.0.8"))];
+    let mut undecodable = service("a", 21, "10.96.0.9");
+    undecodable["spec"] = json!([]);
+    let watch_events = [("MODIFIED", &undecodable), ("ADDED", &service("b", 22, "10.96.0.8"))];
     let script = Script::of(
         "services",
-        [list(20, &[service("a", 7, "10.96.0.7")]), events(&of_watch), events(&of_watch)],
+        [list(20, &[service("a", 7, "10.96.0.7")]), events(&watch_events), events(&watch_events)],
     );
     let watched = WatchedLedger::new(&script);
     watched.until("b is cached", |cache| cached(cache, "b").is_some()).await;

@@ -62,7 +62,7 @@ struct Server {
     failing: Mutex<Vec<(&'static str, u16)>>,
     events: AtomicUsize,
     watches: AtomicUsize,
-    cut: tokio::sync::Notify,
+    disconnect: tokio::sync::Notify,
 }
 
 /// The number of kinds that are watched.
@@ -115,11 +115,11 @@ impl Server {
             _ if query.contains("watch=true") => {
                 let server = Arc::clone(self);
                 server.watches.fetch_add(1, Ordering::Relaxed);
-                let cut = futures::stream::once(async move {
-                    server.cut.notified().await;
+                let disconnect = futures::stream::once(async move {
+                    server.disconnect.notified().await;
                     Err::<Frame<Bytes>, _>(io::Error::other("reset"))
                 });
-                return Ok(Response::new(ResponseBody::new(StreamBody::new(cut))));
+                return Ok(Response::new(ResponseBody::new(StreamBody::new(disconnect))));
             }
             _ => {
                 let items = match uri.path().rsplit('/').next() {
@@ -171,14 +171,14 @@ impl Running {
             let (method, uri) = (request.method().clone(), request.uri().clone());
             async move { server.respond(&method, &uri) }
         });
-        let (of_ledger, more): (Vec<Controller>, Vec<Controller>) =
+        let (ledger_controllers, more): (Vec<Controller>, Vec<Controller>) =
             more.iter().partition(|controller| Controller::OF_THE_LEDGER.contains(controller));
         let controllers = more.into_iter().chain([Controller::Slices]).collect();
         let settings = Settings { controllers, leader_election, ..Settings::default() };
         let renewed = Arc::clone(&settings.renewed);
         let client = kube::Client::new(service, "default");
-        if !of_ledger.is_empty() {
-            let ledger = ledger_settings(&settings, &of_ledger);
+        if !ledger_controllers.is_empty() {
+            let ledger = ledger_settings(&settings, &ledger_controllers);
             tokio::spawn(allocation::start(client.clone(), ledger, shutdown.clone()));
         }
         let ended = tokio::spawn(start(client, settings, shutdown.clone()));
@@ -186,7 +186,7 @@ impl Running {
     }
 
     /// Waits for `seconds`, and returns the lines that were logged in that time.
-    async fn lines_of(&self, seconds: u64) -> Vec<String> {
+    async fn lines_during(&self, seconds: u64) -> Vec<String> {
         self.lines.0.lock().clear();
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         String::from_utf8(self.lines.0.lock().clone()).unwrap().lines().map(ToOwned::to_owned).collect()
@@ -202,20 +202,20 @@ impl Drop for Running {
 #[tokio::test(start_paused = true)]
 async fn an_outage_is_logged_at_its_start_and_its_end() {
     let run = Running::start(Server::default(), None);
-    assert!(run.lines_of(5).await.iter().any(|line| line.contains("wrote slice")));
+    assert!(run.lines_during(5).await.iter().any(|line| line.contains("wrote slice")));
     run.server.is_unreachable.store(true, Ordering::Relaxed);
-    run.server.cut.notify_waiters();
-    let lines = run.lines_of(200).await;
+    run.server.disconnect.notify_waiters();
+    let lines = run.lines_during(200).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("WARN the API server cannot be reached"), "{lines:?}");
     for part in ["Connection refused", "again=", "watch=\""] {
         assert!(lines[0].contains(part), "{part} is not in {lines:?}");
     }
-    let lines = run.lines_of(200).await;
+    let lines = run.lines_during(200).await;
     assert_eq!(lines.len(), 1, "the failure is logged again after five minutes: {lines:#?}");
     assert!(lines[0].contains("WARN") && lines[0].contains("lasted=") && lines[0].contains("tries="));
     run.server.is_unreachable.store(false, Ordering::Relaxed);
-    let lines = run.lines_of(120).await;
+    let lines = run.lines_during(120).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("INFO the API server can be reached again lasted="), "{lines:?}");
 }
@@ -226,7 +226,7 @@ async fn a_list_that_keeps_failing_is_a_warning(
     #[values(200, 400, 401, 403, 404, 409, 410, 429, 500)] code: u16,
 ) {
     let run = Running::start(Server { failing: vec![("/pods?", code)].into(), ..Server::default() }, None);
-    let lines = run.lines_of(30).await;
+    let lines = run.lines_during(30).await;
     assert!(lines.iter().any(|line| line.contains("WARN") && line.contains("watch=\"pods\"")), "{lines:#?}");
 }
 
@@ -252,34 +252,38 @@ fn ledger_settings(others: &Settings, controllers: &[Controller]) -> allocation:
 #[tokio::test(start_paused = true)]
 async fn an_outage_is_logged_once_for_all_controllers() {
     let run = Running::start_with(Server::default(), None, &[Controller::Addresses, Controller::NodePorts]);
-    run.lines_of(5).await;
+    run.lines_during(5).await;
     run.server.is_unreachable.store(true, Ordering::Relaxed);
-    run.server.cut.notify_waiters();
-    let lines = run.lines_of(200).await;
+    run.server.disconnect.notify_waiters();
+    let lines = run.lines_during(200).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("WARN the API server cannot be reached"), "{lines:?}");
     run.server.is_unreachable.store(false, Ordering::Relaxed);
-    let lines = run.lines_of(120).await;
+    let lines = run.lines_during(120).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("INFO the API server can be reached again"), "{lines:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_missing_kind_is_logged_once_and_again_when_it_is_installed() {
-    let of_ledger = [Controller::Addresses, Controller::NodePorts];
-    let run = Running::start_with(Server { lacks_crds: true.into(), ..Server::default() }, None, &of_ledger);
-    let lines = run.lines_of(200).await;
+    let ledger_controllers = [Controller::Addresses, Controller::NodePorts];
+    let run = Running::start_with(
+        Server { lacks_crds: true.into(), ..Server::default() },
+        None,
+        &ledger_controllers,
+    );
+    let lines = run.lines_during(200).await;
     assert!(lines.iter().any(|line| line.contains("wrote slice")), "the others work: {lines:#?}");
     let count_lines = |lines: &[String], level: &str, needle: &str| {
-        let of_kind = |kind: &&str| {
+        let count_for_kind = |kind: &&str| {
             let watch = format!("watch=\"{kind}\"");
             lines.iter().filter(|line| [level, needle, &watch].iter().all(|part| line.contains(part))).count()
         };
-        ["nodeports", "nodeportranges", "servicepools"].iter().map(of_kind).collect::<Vec<_>>()
+        ["nodeports", "nodeportranges", "servicepools"].iter().map(count_for_kind).collect::<Vec<_>>()
     };
     assert_eq!(count_lines(&lines, "WARN", "kubectl apply -k manifests/crds"), [1; 3], "{lines:#?}");
     run.server.lacks_crds.store(false, Ordering::Relaxed);
-    let lines = run.lines_of(200).await;
+    let lines = run.lines_during(200).await;
     assert_eq!(count_lines(&lines, "INFO", "the API server now serves"), [1; 3], "{lines:#?}");
     assert_eq!(lines.len(), 3, "{lines:#?}");
 }
@@ -287,15 +291,15 @@ async fn a_missing_kind_is_logged_once_and_again_when_it_is_installed() {
 #[tokio::test(start_paused = true)]
 async fn the_first_response_after_an_outage_ends_the_backoff_of_all_watches() {
     let run = Running::start(Server::default(), None);
-    run.lines_of(5).await;
+    run.lines_during(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
     let all = watches();
     run.server.is_unreachable.store(true, Ordering::Relaxed);
-    run.server.cut.notify_waiters();
-    run.lines_of(400).await;
+    run.server.disconnect.notify_waiters();
+    run.lines_during(400).await;
     run.server.is_unreachable.store(false, Ordering::Relaxed);
     // An unreachable server is probed every two seconds.
-    run.lines_of(3).await;
+    run.lines_during(3).await;
     assert_eq!(
         (all, watches() - all),
         (KINDS, KINDS),
@@ -304,41 +308,41 @@ async fn the_first_response_after_an_outage_ends_the_backoff_of_all_watches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_credentials_end_the_wait_of_all_watches() {
+async fn new_credentials_end_the_backoff_of_all_watches() {
     let run = Running::start(Server::default(), None);
-    run.lines_of(5).await;
+    run.lines_during(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
     let all = watches();
     run.server.unauthorized.store(true, Ordering::Relaxed);
-    run.server.cut.notify_waiters();
-    let lines = run.lines_of(200).await;
+    run.server.disconnect.notify_waiters();
+    let lines = run.lines_during(200).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("does not accept the credentials"), "{lines:?}");
     run.server.unauthorized.store(false, Ordering::Relaxed);
     run.renewed.notify_one();
-    run.lines_of(1).await;
+    run.lines_during(1).await;
     assert_eq!(watches() - all, KINDS, "every watch has restarted");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_backoff_of_a_watch_is_reset_after_an_outage() {
     let run = Running::start(Server::default(), None);
-    run.lines_of(5).await;
+    run.lines_during(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
     let all = watches();
     run.server.is_unreachable.store(true, Ordering::Relaxed);
-    run.server.cut.notify_waiters();
-    run.lines_of(400).await;
+    run.server.disconnect.notify_waiters();
+    run.lines_during(400).await;
     run.server.is_unreachable.store(false, Ordering::Relaxed);
     while watches() < all + KINDS {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     // Within a second of its recovery, the server is briefly unreachable again.
     run.server.is_unreachable.store(true, Ordering::Relaxed);
-    run.server.cut.notify_waiters();
-    run.lines_of(1).await;
+    run.server.disconnect.notify_waiters();
+    run.lines_during(1).await;
     run.server.is_unreachable.store(false, Ordering::Relaxed);
-    run.lines_of(3).await;
+    run.lines_during(3).await;
     assert_eq!(watches(), all + 2 * KINDS, "the watches restart without their backoff of up to a minute");
 }
 
@@ -346,29 +350,30 @@ async fn the_backoff_of_a_watch_is_reset_after_an_outage() {
 async fn failed_writes_of_events_are_logged_once() {
     let server = Server { denies_writes: true.into(), denies_events: true.into(), ..Server::default() };
     let run = Running::start(server, None);
-    let lines = run.lines_of(100).await;
-    let of_events: Vec<&String> = lines.iter().filter(|line| line.contains("object=\"events\"")).collect();
-    assert_eq!(of_events.len(), 1, "{lines:#?}");
+    let lines = run.lines_during(100).await;
+    let event_lines: Vec<&String> = lines.iter().filter(|line| line.contains("object=\"events\"")).collect();
+    assert_eq!(event_lines.len(), 1, "{lines:#?}");
     assert!(
-        of_events[0].contains("WARN missing RBAC permission")
-            && of_events[0].contains("lacks=\"create events\"")
+        event_lines[0].contains("WARN missing RBAC permission")
+            && event_lines[0].contains("lacks=\"create events\"")
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_successful_reconnect_is_not_logged() {
     let run = Running::start(Server::default(), None);
-    run.lines_of(5).await;
-    run.server.cut.notify_waiters();
-    assert_eq!(run.lines_of(20).await, Vec::<String>::new());
+    run.lines_during(5).await;
+    run.server.disconnect.notify_waiters();
+    assert_eq!(run.lines_during(20).await, Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_write_is_logged_in_one_line() {
     let run = Running::start(Server { denies_writes: true.into(), ..Server::default() }, None);
-    let lines = run.lines_of(100).await;
-    let is_of_start = |line: &str| line.contains("caches") || line.contains("started to publish pods");
-    let lines: Vec<_> = lines.iter().filter(|line| line.contains("slice") && !is_of_start(line)).collect();
+    let lines = run.lines_during(100).await;
+    let is_startup_line = |line: &str| line.contains("caches") || line.contains("started to publish pods");
+    let lines: Vec<_> =
+        lines.iter().filter(|line| line.contains("slice") && !is_startup_line(line)).collect();
     assert_eq!(lines.len(), 1, "{lines:#?}");
     for part in [
         "WARN missing RBAC permission",
@@ -381,7 +386,7 @@ async fn a_rejected_write_is_logged_in_one_line() {
     }
     assert_eq!(run.server.events.load(Ordering::Relaxed), 1, "the Service gets one Event");
     run.server.denies_writes.store(false, Ordering::Relaxed);
-    let lines = run.lines_of(100).await;
+    let lines = run.lines_during(100).await;
     assert!(lines[0].contains("wrote slice") && lines[0].contains("slices=\"web-1\""), "{lines:#?}");
     assert!(lines[1].contains("the RBAC permission was granted"), "{lines:#?}");
     assert_eq!(lines.len(), 2, "{lines:#?}");
@@ -401,12 +406,12 @@ fn candidate() -> Candidate {
 #[tokio::test(start_paused = true)]
 async fn a_failure_to_acquire_the_lease_is_logged_once() {
     let run = Running::start(Server { denies_leases: true.into(), ..Server::default() }, Some(candidate()));
-    let lines = run.lines_of(100).await;
+    let lines = run.lines_during(100).await;
     assert_eq!(lines.len(), 2, "{lines:#?}");
     assert!(lines[0].contains("caches are filled"), "{lines:?}");
     assert!(lines[1].contains("lease=\"lock\" verb=\"take\"") && lines[1].contains("again=2s"), "{lines:?}");
     run.server.denies_leases.store(false, Ordering::Relaxed);
-    let lines = run.lines_of(3).await;
+    let lines = run.lines_during(3).await;
     assert!(
         lines[0].contains("the RBAC permission was granted") && lines[1].contains("leading"),
         "{lines:#?}"
@@ -416,11 +421,11 @@ async fn a_failure_to_acquire_the_lease_is_logged_once() {
 #[tokio::test(start_paused = true)]
 async fn a_replica_with_unfilled_caches_does_not_take_the_lease() {
     let run = Running::start(Server { is_unreachable: true.into(), ..Server::default() }, Some(candidate()));
-    let lines = run.lines_of(100).await;
+    let lines = run.lines_during(100).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("watch=\"services\""), "the Lease is not requested: {lines:?}");
     run.server.is_unreachable.store(false, Ordering::Relaxed);
-    let lines = run.lines_of(100).await;
+    let lines = run.lines_during(100).await;
     let parts =
         ["can be reached again", "caches are filled", "leading", "started to publish pods", "wrote slice"];
     for (line, part) in lines.iter().zip(parts) {
@@ -429,12 +434,12 @@ async fn a_replica_with_unfilled_caches_does_not_take_the_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_a_server_logs_why_it_exits() {
+async fn a_leader_that_cannot_reach_the_server_logs_why_it_exits() {
     let mut run = Running::start(Server::default(), Some(candidate()));
-    run.lines_of(5).await;
+    run.lines_during(5).await;
     run.server.is_unreachable.store(true, Ordering::Relaxed);
-    run.server.cut.notify_waiters();
-    let lines = run.lines_of(30).await;
+    run.server.disconnect.notify_waiters();
+    let lines = run.lines_during(30).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("cannot be reached"), "{lines:?}");
     let error = (&mut run.ended).await.unwrap().unwrap_err().to_string();
@@ -444,16 +449,16 @@ async fn a_leader_without_a_server_logs_why_it_exits() {
 #[tokio::test(start_paused = true)]
 async fn a_long_outage_is_logged_periodically_and_its_end_immediately() {
     let run = Running::start(Server::default(), None);
-    run.lines_of(5).await;
+    run.lines_during(5).await;
     run.server.is_unreachable.store(true, Ordering::Relaxed);
-    run.server.cut.notify_waiters();
-    let lines = run.lines_of(3600).await;
+    run.server.disconnect.notify_waiters();
+    let lines = run.lines_during(3600).await;
     assert!(lines[0].contains("the API server cannot be reached"), "{lines:?}");
     assert!(lines[1..].iter().all(|line| line.contains("lasted=")), "{lines:?}");
     assert!((8..=13).contains(&lines.len()), "one line every five minutes: {lines:?}");
     let watches = run.server.watches.load(Ordering::Relaxed);
     run.server.is_unreachable.store(false, Ordering::Relaxed);
-    let lines = run.lines_of(5).await;
+    let lines = run.lines_during(5).await;
     let [line] = &lines[..] else { panic!("{lines:?}") };
     // The first failure follows the disconnect after a random backoff of about 50 ms.
     let lasted_an_hour = line.contains("lasted=360") || line.contains("lasted=3599.9s");
@@ -470,35 +475,35 @@ fn count(lines: &[String], needle: &str) -> usize {
 async fn an_upgrade_starts_the_cidr_controller_once_both_kinds_are_served() {
     let failing = vec![("/ipaddresses", 404), ("/servicecidrs", 404)].into();
     let run = Running::start_with(Server { failing, ..Server::default() }, None, &[Controller::Cidrs]);
-    let lines = run.lines_of(200).await;
+    let lines = run.lines_during(200).await;
     assert_eq!([count(&lines, "needs Kubernetes 1.33"), count(&lines, "wrote slice")], [2, 1], "{lines:#?}");
     run.server.failing.lock().pop();
-    let lines = run.lines_of(400).await;
+    let lines = run.lines_during(400).await;
     assert_eq!(count(&lines, "now serves ServiceCIDR"), 1, "{lines:#?}");
     assert_eq!(count(&lines, "service-cidr-controller") + count(&lines, "does not serve"), 0, "{lines:#?}");
     run.server.failing.lock().clear();
-    assert_ne!(count(&run.lines_of(35).await, "service-cidr-controller"), 0);
+    assert_ne!(count(&run.lines_during(35).await, "service-cidr-controller"), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_standby_with_a_stale_cache_takes_only_a_lease_that_stays_free() {
     let run = Running::start(Server { denies_leases: true.into(), ..Server::default() }, Some(candidate()));
-    run.lines_of(5).await;
+    run.lines_during(5).await;
     run.server.failing.lock().push(("/pods", 500));
-    run.server.cut.notify_waiters();
+    run.server.disconnect.notify_waiters();
     run.server.denies_leases.store(false, Ordering::Relaxed);
-    assert_eq!(count(&run.lines_of(4).await, "leading"), 0, "another replica gets two attempts");
-    assert_eq!(count(&run.lines_of(4).await, "leading"), 1);
+    assert_eq!(count(&run.lines_during(4).await, "leading"), 0, "another replica gets two attempts");
+    assert_eq!(count(&run.lines_during(4).await, "leading"), 1);
 }
 
 #[rstest::rstest]
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_a_stale_cache_keeps_leading(#[values(403, 429, 500)] code: u16) {
     let run = Running::start(Server { has_lease: true.into(), ..Server::default() }, Some(candidate()));
-    run.lines_of(5).await;
+    run.lines_during(5).await;
     run.server.failing.lock().push(("/pods", code));
-    run.server.cut.notify_waiters();
-    let lines = run.lines_of(200).await;
+    run.server.disconnect.notify_waiters();
+    let lines = run.lines_during(200).await;
     assert!(!run.ended.is_finished());
     assert_eq!(count(&lines, r#"watch="pods" affects="endpointslice-controller""#), 1, "{lines:#?}");
 }
@@ -507,7 +512,7 @@ async fn a_leader_with_a_stale_cache_keeps_leading(#[values(403, 429, 500)] code
 async fn a_failing_list_blocks_only_the_controllers_that_read_its_kind() {
     let server = Server { failing: vec![("/ipaddresses", 403)].into(), ..Server::default() };
     let run = Running::start_with(server, Some(candidate()), &[Controller::Cidrs]);
-    let lines = run.lines_of(20).await;
+    let lines = run.lines_during(20).await;
     assert_eq!(count(&lines, "wrote slices"), 1, "{lines:#?}");
     assert_eq!(count(&lines, r#"watch="ipaddresses" affects="service-cidr-controller""#), 1, "{lines:#?}");
     assert_eq!(count(&lines, "wrote service CIDR"), 0, "{lines:#?}");
@@ -516,23 +521,23 @@ async fn a_failing_list_blocks_only_the_controllers_that_read_its_kind() {
 #[tokio::test(start_paused = true)]
 async fn a_403_from_a_starting_server_is_not_logged_as_an_rbac_error() {
     let run = Running::start(Server::default(), None);
-    run.lines_of(5).await;
+    run.lines_during(5).await;
     run.server.is_unreachable.store(true, Ordering::Relaxed);
-    run.server.cut.notify_waiters();
-    run.lines_of(20).await;
+    run.server.disconnect.notify_waiters();
+    run.lines_during(20).await;
     run.server.failing.lock().push(("/pods", 403));
     run.server.is_unreachable.store(false, Ordering::Relaxed);
-    assert_eq!(count(&run.lines_of(5).await, "code 403"), 0);
-    assert_eq!(count(&run.lines_of(30).await, "code 403"), 1);
+    assert_eq!(count(&run.lines_during(5).await, "code 403"), 0);
+    assert_eq!(count(&run.lines_during(30).await, "code 403"), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_service_gets_one_event_when_the_server_keeps_failing_its_writes() {
     let failing = vec![("/n/endpointslices", 429)].into();
     let run = Running::start(Server { failing, ..Server::default() }, None);
-    run.lines_of(2).await;
+    run.lines_during(2).await;
     assert_eq!(run.server.events.load(Ordering::Relaxed), 0);
-    run.lines_of(200).await;
+    run.lines_during(200).await;
     assert_eq!(run.server.events.load(Ordering::Relaxed), 1);
 }
 
@@ -541,10 +546,10 @@ async fn an_event_is_retried() {
     let server =
         Server { denies_writes: true.into(), failing: vec![("/events", 503)].into(), ..Server::default() };
     let run = Running::start(server, None);
-    run.lines_of(20).await;
+    run.lines_during(20).await;
     assert_eq!(run.server.events.load(Ordering::Relaxed), 0);
     run.server.failing.lock().clear();
-    run.lines_of(60).await;
+    run.lines_during(60).await;
     assert_eq!(run.server.events.load(Ordering::Relaxed), 1);
 }
 
@@ -555,7 +560,7 @@ async fn a_lasting_warning_is_repeated_before_its_event_expires() {
     // One warning for the pod without a Node, and one for the cluster IP without an IPAddress.
     let run = Running::start_with(Server { pods, ..Server::default() }, None, &[Controller::Addresses]);
     for events in [2, 4] {
-        let lines = run.lines_of(25 * 60).await;
+        let lines = run.lines_during(25 * 60).await;
         assert_eq!(run.server.events.load(Ordering::Relaxed), events, "{lines:#?}");
     }
 }

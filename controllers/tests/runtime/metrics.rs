@@ -85,9 +85,9 @@ workqueue_unfinished_work_seconds gauge name
 workqueue_work_duration_seconds histogram name
 ";
 
-struct Fixed;
+struct FixedSizes;
 
-impl Measured for Fixed {
+impl Measured for FixedSizes {
     fn sizes(&self) -> Sizes {
         Sizes {
             pods: 7,
@@ -132,7 +132,7 @@ fn families(text: &str) -> BTreeMap<String, (String, String)> {
 async fn every_series_is_listed() {
     let mut registry = Registry::default();
     let metrics = Metrics::register(&mut registry);
-    let fixed: std::sync::Arc<dyn Measured> = std::sync::Arc::new(Fixed);
+    let fixed: std::sync::Arc<dyn Measured> = std::sync::Arc::new(FixedSizes);
     metrics.attach(std::sync::Arc::downgrade(&fixed));
     metrics.elect("lock", Leadership::follower());
     let planned = Planned { added: 3, removed: 1, updated: 2, skipped: 5, ..Planned::default() };

@@ -9,7 +9,7 @@ use service_controllers::servicecidr::plan::{GRACE, Hold, Range, hold};
 
 #[test]
 fn only_managed_addresses_block_the_deletion_of_a_range() {
-    for (family, held) in [(Some("IPv4"), true), (Some("IPv6"), false), (None, false)] {
+    for (family, is_blocked) in [(Some("IPv4"), true), (Some("IPv6"), false), (None, false)] {
         let range = Range {
             name: "extra".into(),
             prefixes: vec!["10.97.0.0/24".parse().unwrap()],
@@ -22,6 +22,6 @@ fn only_managed_addresses_block_the_deletion_of_a_range() {
         let mut index = Index::default();
         index.apply_address(&IpAddressWire { metadata, ..IpAddressWire::default() });
         let found = hold(&range, std::slice::from_ref(&range), &index.addresses, GRACE, 1_893_459_600.0);
-        assert_eq!(found != Hold::Free, held, "{family:?}: {found:?}");
+        assert_eq!(found != Hold::Free, is_blocked, "{family:?}: {found:?}");
     }
 }

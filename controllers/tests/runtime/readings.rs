@@ -21,18 +21,20 @@ fn pod() -> impl Strategy<Value = serde_json::Value> {
     let ips = prop::collection::vec(prop_oneof![Just("10.0.0.1"), Just("fd00::1"), Just("")], 0..3);
     let lists = (prop::collection::vec(container, 0..2), prop::collection::vec(condition, 0..2), ips);
     let texts = (word(), word(), word(), word(), any::<bool>(), prop_oneof![Just("Running"), Just("Failed")]);
-    (lists, texts).prop_map(|((containers, conditions, ips), (uid, node, host, label, ending, phase))| {
-        let mut metadata =
-            serde_json::json!({"name": "p", "namespace": "n", "uid": uid, "labels": {"app": label}});
-        if ending {
-            metadata["deletionTimestamp"] = "2026-11-01T00:00:00Z".into();
-        }
-        serde_json::json!({"metadata": metadata,
+    (lists, texts).prop_map(
+        |((containers, conditions, ips), (uid, node, host, label, is_terminating, phase))| {
+            let mut metadata =
+                serde_json::json!({"name": "p", "namespace": "n", "uid": uid, "labels": {"app": label}});
+            if is_terminating {
+                metadata["deletionTimestamp"] = "2026-11-01T00:00:00Z".into();
+            }
+            serde_json::json!({"metadata": metadata,
             "spec": {"nodeName": node, "hostname": host, "subdomain": label,
                 "containers": containers, "initContainers": containers},
             "status": {"phase": phase, "podIP": "10.0.0.9", "conditions": conditions,
                 "podIPs": ips.iter().map(|ip| serde_json::json!({"ip": ip})).collect::<Vec<_>>()}})
-    })
+        },
+    )
 }
 
 /// Generates pairs of pods. In half of the pairs, the second pod is a copy of the first with only its metadata, its spec or its status
@@ -57,9 +59,9 @@ proptest! {
         let mut shared = Interners::default();
         let (old, old_labels) = Pod::read(&before, &mut shared);
         let (new, new_labels) = Pod::read(&after, &mut shared);
-        let bound = old.has_same_spec(&after);
-        prop_assert_eq!(bound && old.has_same_status(&after), old == new);
-        if bound {
+        let is_same_spec = old.has_same_spec(&after);
+        prop_assert_eq!(is_same_spec && old.has_same_status(&after), old == new);
+        if is_same_spec {
             prop_assert_eq!(old.with_status_of(&after), new);
         }
         prop_assert_eq!(old_labels.are(&after.metadata.labels.0), old_labels == new_labels);

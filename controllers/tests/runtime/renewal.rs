@@ -24,7 +24,7 @@ enum Fault {
 
 /// Wins the election, and holds the Lease for up to five minutes. For each request after the election, `fault` gets the request's number
 /// and the time since the election. Returns how the leadership ended, if it ended, and the HTTP methods of those requests.
-async fn lead(
+async fn hold_lease(
     fault: impl Fn(usize, Duration) -> Fault + Send + Sync + 'static,
 ) -> (Option<TermEnd>, Vec<Method>) {
     let stored =
@@ -90,7 +90,7 @@ async fn lead(
 
 #[tokio::test(start_paused = true)]
 async fn a_renewal_is_one_request() {
-    let (end, methods) = lead(|_, _| Fault::None).await;
+    let (end, methods) = hold_lease(|_, _| Fault::None).await;
     assert_eq!(end, None);
     assert!((149..=150).contains(&methods.len()) && !methods.contains(&Method::GET), "{methods:?}");
 }
@@ -102,12 +102,12 @@ async fn a_renewal_is_one_request() {
 #[case::down_for_9_seconds(|_, time: Duration| if time.as_secs() % 30 < 9 { Fault::Status(500) } else { Fault::None })]
 #[tokio::test(start_paused = true)]
 async fn the_lease_is_kept(#[case] fault: fn(usize, Duration) -> Fault) {
-    assert_eq!(lead(fault).await.0, None);
+    assert_eq!(hold_lease(fault).await.0, None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lasting_failure_ends_the_term_after_one_attempt_a_second() {
-    let (end, methods) = lead(|_, _| Fault::Status(500)).await;
+async fn a_failing_renewal_is_retried_every_second_until_leadership_ends() {
+    let (end, methods) = hold_lease(|_, _| Fault::Status(500)).await;
     assert!(matches!(&end, Some(TermEnd::Overdue(why)) if why.contains("500")), "{end:?}");
     assert_eq!(methods.len(), 10);
 }
@@ -118,7 +118,7 @@ async fn a_lasting_failure_ends_the_term_after_one_attempt_a_second() {
 #[case::etcd_timeout(4500, 500)]
 #[tokio::test(start_paused = true)]
 async fn an_update_that_may_be_stored_is_followed_by_a_read(#[case] millis: u64, #[case] code: u16) {
-    let (end, methods) = lead(move |number, _| match number {
+    let (end, methods) = hold_lease(move |number, _| match number {
         1 => Fault::LateResponse(Duration::from_millis(millis), code),
         2..=4 => Fault::Delay(Duration::from_secs(2)),
         _ => Fault::None,

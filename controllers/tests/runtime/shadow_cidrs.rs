@@ -72,13 +72,14 @@ impl Server {
 /// ServiceCIDR gets the current time, so it is within the ten seconds in which upstream also leaves it alone.
 fn range(recorded: &Value) -> Value {
     let mut object = recorded.clone();
-    let is_held = object.pointer("/status/conditions/0/reason").is_some_and(|reason| reason == "Terminating");
+    let is_blocked =
+        object.pointer("/status/conditions/0/reason").is_some_and(|reason| reason == "Terminating");
     let meta = object["metadata"].as_object_mut().unwrap();
     meta.insert("uid".to_owned(), json!(format!("uid-{}", recorded["metadata"]["name"])));
     meta.insert("resourceVersion".to_owned(), json!("7"));
     meta.insert("creationTimestamp".to_owned(), json!("2026-01-01T00:00:00Z"));
     if meta.contains_key("deletionTimestamp") {
-        let ago = SignedDuration::from_secs(if is_held { 60 } else { 0 });
+        let ago = SignedDuration::from_secs(if is_blocked { 60 } else { 0 });
         let at = Timestamp::from_second((Timestamp::now() - ago).as_second()).unwrap();
         meta.insert("deletionTimestamp".to_owned(), json!(at.to_string()));
     }
@@ -141,9 +142,10 @@ async fn shadowing_upstream_finds_only_known_differences_of_ranges() {
         for (i, server) in states(recorded).iter().enumerate() {
             checked += 1;
             for ((method, path), body) in server.withheld().await {
-                let of = path.strip_suffix("/status").unwrap_or(&path).rsplit('/').next().unwrap();
-                let live =
-                    server.objects["servicecidrs"].iter().find(|range| range["metadata"]["name"] == of);
+                let cidr_name = path.strip_suffix("/status").unwrap_or(&path).rsplit('/').next().unwrap();
+                let live = server.objects["servicecidrs"]
+                    .iter()
+                    .find(|range| range["metadata"]["name"] == cidr_name);
                 let difference = Difference { method: &method, path: &path, body: &body, live };
                 match name(&difference, &Around::new()) {
                     Named::Known(row) => rows.entry(row).or_default().push(case.clone()),
@@ -154,7 +156,7 @@ async fn shadowing_upstream_finds_only_known_differences_of_ranges() {
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(checked >= 20, "{checked} states");
-    let held = &rows["C24: Deleted ServiceCIDR is still in use"];
+    let blocked_cases = &rows["C24: Deleted ServiceCIDR is still in use"];
     assert_eq!(rows.len(), 1);
-    assert_eq!(*held, ["cidr-blocked-then-covered", "cidr-delete-in-use", "cidr-restart"]);
+    assert_eq!(*blocked_cases, ["cidr-blocked-then-covered", "cidr-delete-in-use", "cidr-restart"]);
 }

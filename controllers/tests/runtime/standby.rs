@@ -80,8 +80,8 @@ struct Server {
     lacks_node: bool,
     /// A resource, and the fault that affects it once the other replica has left.
     fault: Option<(&'static str, Fault)>,
-    has_left: AtomicBool,
-    taken: CancellationToken,
+    leader_has_left: AtomicBool,
+    lease_taken: CancellationToken,
     /// The resources that were listed in full since the other replica left.
     lists: Mutex<Vec<String>>,
     /// The readiness in each write of the slice.
@@ -94,20 +94,19 @@ impl Server {
             Response::builder().status(code).body(UnsyncBoxBody::new(Full::from(body.to_string()))).unwrap()
         };
         let (request, body) = request.into_parts();
-        let has_left = self.has_left.load(Relaxed);
+        let leader_has_left = self.leader_has_left.load(Relaxed);
         let resource = request.uri.path().rsplit('/').next().unwrap();
         if request.method != Method::GET {
             let written: Value = serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap();
             match resource {
-                "lock" => self.taken.cancel(),
+                "lock" => self.lease_taken.cancel(),
                 "events" => {}
                 _ => self.writes.lock().push(written["endpoints"][0]["conditions"]["ready"].clone()),
             }
             return reply(200, if resource == "web-1" { slice(false) } else { written });
         }
         if resource == "lock" {
-            let spec =
-                json!({"holderIdentity": if has_left { "" } else { "other" }, "leaseDurationSeconds": 3600});
+            let spec = json!({"holderIdentity": if leader_has_left { "" } else { "other" }, "leaseDurationSeconds": 3600});
             return reply(
                 200,
                 json!({"metadata": {"name": "lock", "namespace": "k", "resourceVersion": "1"}, "spec": spec}),
@@ -116,7 +115,7 @@ impl Server {
 
         let query = request.uri.query().unwrap_or_default();
         let is_watch = query.contains("watch=true");
-        match self.fault.filter(|(affected, _)| has_left && *affected == resource) {
+        match self.fault.filter(|(affected, _)| leader_has_left && *affected == resource) {
             Some((_, Fault::ReadsFail)) => return reply(500, json!({})),
             Some((_, Fault::ListsAreThrottled)) if !is_watch => return reply(429, json!({})),
             Some((_, Fault::ListsHang)) if !is_watch => std::future::pending().await,
@@ -125,9 +124,9 @@ impl Server {
         if is_watch {
             let delivers = !self.lags && resource == "pods" && query.ends_with("resourceVersion=5");
             let event = format!("{}\n", json!({"type": "MODIFIED", "object": pod(false)}));
-            let taken = self.taken.clone();
+            let lease_taken = self.lease_taken.clone();
             let after_takeover = async move {
-                taken.cancelled().await;
+                lease_taken.cancelled().await;
                 sleep(Duration::from_millis(100)).await;
                 Ok(Frame::data(Bytes::from(event)))
             };
@@ -141,19 +140,19 @@ impl Server {
                 .chain(deletion.take((delivers && self.is_deleted).into()));
             return Response::new(UnsyncBoxBody::new(StreamBody::new(events.chain(stream::pending()))));
         }
-        if has_left && query != "limit=1" {
+        if leader_has_left && query != "limit=1" {
             self.lists.lock().push(resource.to_owned());
         }
         let item = match resource {
             "services" => service(),
-            "pods" => pod(!has_left),
-            "endpointslices" => slice(!(has_left && self.is_published)),
+            "pods" => pod(!leader_has_left),
+            "endpointslices" => slice(!(leader_has_left && self.is_published)),
             _ if self.lacks_node => json!({"metadata": {"name": "other", "resourceVersion": "1"}}),
             _ => json!({"metadata": {"name": "node", "resourceVersion": "1"}}),
         };
         reply(
             200,
-            json!({"metadata": {"resourceVersion": if has_left { "8" } else { "5" }}, "items": [item]}),
+            json!({"metadata": {"resourceVersion": if leader_has_left { "8" } else { "5" }}, "items": [item]}),
         )
     }
 
@@ -174,8 +173,8 @@ impl Server {
         let set = tokio::spawn(start(kube::Client::new(service, "default"), settings, shutdown.clone()));
         sleep(Duration::from_secs(20)).await;
         assert!(server.writes.lock().is_empty(), "a standby wrote");
-        server.has_left.store(true, Relaxed);
-        server.taken.cancelled().await;
+        server.leader_has_left.store(true, Relaxed);
+        server.lease_taken.cancelled().await;
         sleep(Duration::from_secs(seconds)).await;
         shutdown.cancel();
         set.await.unwrap().unwrap();

@@ -103,12 +103,12 @@ fn respond(
     resource: &str,
     fault: Fault,
 ) -> Response<UnsyncBoxBody<Bytes, Infallible>> {
-    let whole = |body: serde_json::Value| UnsyncBoxBody::new(Full::from(body.to_string()));
-    let list = |items| whole(json!({"metadata": {"resourceVersion": "5"}, "items": items}));
+    let json_body = |body: serde_json::Value| UnsyncBoxBody::new(Full::from(body.to_string()));
+    let list = |items| json_body(json!({"metadata": {"resourceVersion": "5"}, "items": items}));
     let path = request.uri().path();
     if path.contains("/leases/") {
         let spec = json!({"holderIdentity": "other", "leaseDurationSeconds": 3600});
-        return Response::new(whole(
+        return Response::new(json_body(
             json!({"metadata": {"name": "lock", "resourceVersion": "7"}, "spec": spec}),
         ));
     }
@@ -116,7 +116,7 @@ fn respond(
     let fault = (path.rsplit('/').next() == Some(resource)).then_some(fault);
     Response::new(match (fault, is_watch) {
         (Some(Fault::WatchIsDenied), true) => {
-            return Response::builder().status(403).body(whole(json!({"message": "denied"}))).unwrap();
+            return Response::builder().status(403).body(json_body(json!({"message": "denied"}))).unwrap();
         }
         (Some(Fault::ObjectIsUndecodable), false) => list(json!([{"metadata": 7}])),
         // The task of the watch polls this body, so that is the task that panics.
@@ -151,7 +151,9 @@ async fn observe(group: Group, resource: &'static str, fault: Fault, series: &st
 
 #[rstest]
 #[tokio::test(start_paused = true)]
-async fn a_denied_watch_is_stale_and_unready(#[values(Upstream, Ledger, LoadBalancer, Health)] group: Group) {
+async fn a_denied_watch_is_reported_as_stale_and_fails_readiness(
+    #[values(Upstream, Ledger, LoadBalancer, Health)] group: Group,
+) {
     for resource in group.resources() {
         let (stale, checks) = observe(group, resource, Fault::WatchIsDenied, "watch_stale_seconds").await;
         assert!(stale > Some(0.0), "{resource}: {stale:?}");

@@ -33,14 +33,14 @@ impl Bench {
         let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
         let request = request.body(Body::from(body.to_string())).unwrap();
         self.runtime.block_on(async {
-            let answer = self.router.clone().oneshot(request).await.unwrap();
-            assert!(answer.status().is_success(), "{}", answer.status());
-            answer.into_body().collect().await.unwrap();
+            let response = self.router.clone().oneshot(request).await.unwrap();
+            assert!(response.status().is_success(), "{}", response.status());
+            response.into_body().collect().await.unwrap();
         });
     }
 }
 
-fn cpu() -> Duration {
+fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap()
 }
 
@@ -53,11 +53,11 @@ fn service() -> Value {
     })
 }
 
-fn slice(endpoints: u32, turn: u64) -> Value {
+fn slice(endpoints: u32, variant: u64) -> Value {
     let endpoint = |n: u32| {
         json!({
             "addresses": [format!("10.244.{}.{}", n / 250, n % 250 + 1)],
-            "conditions": {"ready": !(u64::from(n) + turn).is_multiple_of(10), "serving": true, "terminating": false},
+            "conditions": {"ready": !(u64::from(n) + variant).is_multiple_of(10), "serving": true, "terminating": false},
             "nodeName": format!("node-{}", n % 20), "zone": "a",
             "targetRef": {"kind": "Pod", "namespace": "default", "name": format!("web-{n}"), "uid": format!("uid-{n}")},
         })
@@ -77,25 +77,25 @@ fn writes(c: &mut Criterion) {
     group.bench_function("service_create_delete", |b| {
         let path = format!("{SERVICES}/web");
         b.iter_custom(|rounds| {
-            let start = cpu();
+            let start = cpu_time();
             for _ in 0..rounds {
                 bench.send(Method::POST, SERVICES, &service());
                 bench.send(Method::DELETE, &path, &Value::Object(serde_json::Map::default()));
             }
-            cpu().saturating_sub(start)
+            cpu_time().saturating_sub(start)
         });
     });
     for endpoints in [10, 100, 1000] {
         let path = format!("{SLICES}/web-1");
         bench.send(Method::POST, SLICES, &slice(endpoints, 0));
-        let turns: Vec<Value> = (0..10).map(|turn| slice(endpoints, turn)).collect();
+        let variants: Vec<Value> = (0..10).map(|variant| slice(endpoints, variant)).collect();
         group.bench_function(format!("slice_update_{endpoints}_endpoints"), |b| {
             b.iter_custom(|rounds| {
-                let start = cpu();
-                for (_, turn) in (0..rounds).zip(turns.iter().cycle()) {
-                    bench.send(Method::PUT, &path, turn);
+                let start = cpu_time();
+                for (_, variant) in (0..rounds).zip(variants.iter().cycle()) {
+                    bench.send(Method::PUT, &path, variant);
                 }
-                cpu().saturating_sub(start)
+                cpu_time().saturating_sub(start)
             });
         });
         bench.send(Method::DELETE, &path, &Value::Object(serde_json::Map::default()));

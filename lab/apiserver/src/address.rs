@@ -14,7 +14,7 @@ const SIMULATED_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0
 
 /// Returns the address to publish for a server that listens on `bound`, for a Service of the given IP family.
 pub(crate) fn published(bound: SocketAddr, family: Family) -> SocketAddr {
-    choose(bound, family, || own_address(family))
+    choose(bound, family, || host_address(family))
 }
 
 /// Returns the known addresses at which other machines reach a server that listens on all addresses.
@@ -23,24 +23,24 @@ pub(crate) fn of_machine(bound: SocketAddr) -> Vec<SocketAddr> {
         return Vec::new();
     }
     let families: &[Family] = if bound.is_ipv4() { &[Family::V4] } else { &[Family::V4, Family::V6] };
-    let own = families.iter().filter_map(|family| own_address(*family));
-    own.filter(|ip| !ip.is_loopback() && !is_link_local(*ip))
+    let host = families.iter().filter_map(|family| host_address(*family));
+    host.filter(|ip| !ip.is_loopback() && !is_link_local(*ip))
         .map(|ip| SocketAddr::new(ip, bound.port()))
         .collect()
 }
 
 /// Chooses the bound address, or the machine's own address if the server listens on all addresses. If the chosen address cannot be
 /// published, falls back to the address in the simulated network.
-fn choose(bound: SocketAddr, family: Family, own: impl FnOnce() -> Option<IpAddr>) -> SocketAddr {
-    let useful = |ip: &IpAddr| {
+fn choose(bound: SocketAddr, family: Family, host: impl FnOnce() -> Option<IpAddr>) -> SocketAddr {
+    let is_publishable = |ip: &IpAddr| {
         Family::of(*ip) == family && !ip.is_loopback() && !ip.is_unspecified() && !is_link_local(*ip)
     };
-    let ip = if bound.ip().is_unspecified() { own() } else { Some(bound.ip()) };
+    let ip = if bound.ip().is_unspecified() { host() } else { Some(bound.ip()) };
     let simulated = match family {
         Family::V4 => SIMULATED_V4.into(),
         Family::V6 => SIMULATED_V6.into(),
     };
-    SocketAddr::new(ip.filter(useful).unwrap_or(simulated), bound.port())
+    SocketAddr::new(ip.filter(is_publishable).unwrap_or(simulated), bound.port())
 }
 
 /// Whether the address is link-local. The API rejects link-local addresses in Endpoints, as it rejects loopback addresses.
@@ -52,13 +52,13 @@ fn is_link_local(ip: IpAddr) -> bool {
 }
 
 /// Returns the source address of this machine's outgoing traffic. Nothing is sent: connecting a UDP socket only selects a route.
-fn own_address(family: Family) -> Option<IpAddr> {
-    let (any, far): (IpAddr, IpAddr) = match family {
+fn host_address(family: Family) -> Option<IpAddr> {
+    let (any, remote): (IpAddr, IpAddr) = match family {
         Family::V4 => (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()),
         Family::V6 => (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()),
     };
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect((far, 9)).ok()?;
+    socket.connect((remote, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
@@ -78,13 +78,13 @@ mod tests {
     #[case::all("0.0.0.0:6443", Family::V4, Some("10.0.0.7"), "10.0.0.7:6443")]
     #[case::wildcard_without_host_address("[::]:6443", Family::V4, None, "192.168.10.10:6443")]
     #[case::wildcard_with_loopback_only("[::]:6443", Family::V4, Some("127.0.0.1"), "192.168.10.10:6443")]
-    fn addresses(
+    fn choose_returns_a_publishable_address(
         #[case] bound: SocketAddr,
         #[case] family: Family,
-        #[case] own: Option<&str>,
+        #[case] host: Option<&str>,
         #[case] expected: SocketAddr,
     ) {
-        assert_eq!(choose(bound, family, || own.map(|ip| ip.parse().unwrap())), expected);
+        assert_eq!(choose(bound, family, || host.map(|ip| ip.parse().unwrap())), expected);
         assert!(!published(bound, family).ip().is_loopback());
     }
 }

@@ -28,14 +28,14 @@ pub fn groups(registry: &Registry) -> Value {
     json!({
         "kind": "APIGroupList",
         "apiVersion": "v1",
-        "groups": groups.iter().map(|(group, versions)| group_members(group, versions)).collect::<Vec<_>>(),
+        "groups": groups.iter().map(|(group, versions)| api_group(group, versions)).collect::<Vec<_>>(),
     })
 }
 
 /// `GET /apis/{group}`.
 pub fn group(registry: &Registry, name: &str) -> Option<Value> {
     let versions = group_versions(registry).remove(name).filter(|_| !name.is_empty())?;
-    let mut out = group_members(name, &versions);
+    let mut out = api_group(name, &versions);
     out["kind"] = json!("APIGroup");
     out["apiVersion"] = json!("v1");
     Some(out)
@@ -44,7 +44,7 @@ pub fn group(registry: &Registry, name: &str) -> Option<Value> {
 /// `GET /api/v1` or `GET /apis/{group}/{version}`.
 pub fn resources(registry: &Registry, group: &str, version: &str) -> Option<Value> {
     let mut rows: Vec<(String, Value)> = Vec::new();
-    for info in of_version(registry, group, version) {
+    for info in served_resources(registry, group, version) {
         rows.push((info.resource.to_owned(), resource_row(info)));
         for sub in info.subresources {
             let name = format!("{}/{}", info.resource, sub.name);
@@ -82,7 +82,7 @@ pub fn aggregated(registry: &Registry, core: bool) -> Value {
             let versions: Vec<_> = versions
                 .iter()
                 .map(|version| {
-                    let mut entries: Vec<_> = of_version(registry, group, version).collect();
+                    let mut entries: Vec<_> = served_resources(registry, group, version).collect();
                     entries.sort_by_key(|info| info.resource);
                     let resources: Vec<_> = entries.into_iter().map(aggregated_row).collect();
                     json!({ "version": version, "resources": resources, "freshness": "Current" })
@@ -101,7 +101,7 @@ pub fn aggregated(registry: &Registry, core: bool) -> Value {
     })
 }
 
-fn of_version<'a>(
+fn served_resources<'a>(
     registry: &'a Registry,
     group: &'a str,
     version: &'a str,
@@ -121,7 +121,7 @@ fn group_versions(registry: &Registry) -> BTreeMap<&'static str, Vec<&'static st
     out
 }
 
-fn group_members(group: &str, versions: &[&str]) -> Value {
+fn api_group(group: &str, versions: &[&str]) -> Value {
     let rows: Vec<_> = versions
         .iter()
         .map(|version| json!({ "groupVersion": format!("{group}/{version}"), "version": version }))

@@ -51,8 +51,8 @@ pub async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
                     },
                     () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
                         let due = expiries.due(Instant::now(), BATCH_SIZE);
-                        let (pass, keys) = (Arc::clone(&api), due.clone());
-                        let deleted = tokio::task::spawn_blocking(move || delete(&pass.store, id, &keys)).await;
+                        let (task_api, keys) = (Arc::clone(&api), due.clone());
+                        let deleted = tokio::task::spawn_blocking(move || delete(&task_api.store, id, &keys)).await;
                         let error = match deleted {
         Ok(result) => result.err().map(|error| error.to_string()),
         Err(error) => Some(error.to_string()),
@@ -99,23 +99,23 @@ struct Expiries {
     ttl: Duration,
     order: BTreeSet<(Instant, Key)>,
     /// The expiry time and the latest revision of each Event.
-    of: HashMap<Key, (Instant, u64)>,
+    by_key: HashMap<Key, (Instant, u64)>,
 }
 
 impl Expiries {
     fn new(ttl: Duration) -> Self {
-        Self { ttl, order: BTreeSet::new(), of: HashMap::new() }
+        Self { ttl, order: BTreeSet::new(), by_key: HashMap::new() }
     }
 
-    fn set(&mut self, key: Key, end: Instant, revision: u64) {
+    fn set(&mut self, key: Key, expiry: Instant, revision: u64) {
         self.forget(&key);
-        self.order.insert((end, key.clone()));
-        self.of.insert(key, (end, revision));
+        self.order.insert((expiry, key.clone()));
+        self.by_key.insert(key, (expiry, revision));
     }
 
     fn forget(&mut self, key: &Key) {
-        if let Some((end, _)) = self.of.remove(key) {
-            self.order.remove(&(end, key.clone()));
+        if let Some((expiry, _)) = self.by_key.remove(key) {
+            self.order.remove(&(expiry, key.clone()));
         }
     }
 
@@ -138,29 +138,29 @@ impl Expiries {
     }
 
     fn next(&self) -> Option<Instant> {
-        self.order.first().map(|(end, _)| *end)
+        self.order.first().map(|(expiry, _)| *expiry)
     }
 
     /// Removes and returns at most `limit` expired Events.
     fn due(&mut self, now: Instant, limit: usize) -> Vec<(Key, u64)> {
         let mut due = Vec::new();
         while due.len() < limit
-            && let Some((end, key)) = self.order.pop_first()
+            && let Some((expiry, key)) = self.order.pop_first()
         {
-            if end > now {
-                self.order.insert((end, key));
+            if expiry > now {
+                self.order.insert((expiry, key));
                 break;
             }
-            if let Some((_, revision)) = self.of.remove(&key) {
+            if let Some((_, revision)) = self.by_key.remove(&key) {
                 due.push((key, revision));
             }
         }
         due
     }
 
-    fn postpone(&mut self, due: Vec<(Key, u64)>, end: Instant) {
+    fn postpone(&mut self, due: Vec<(Key, u64)>, expiry: Instant) {
         for (key, revision) in due {
-            self.set(key, end, revision);
+            self.set(key, expiry, revision);
         }
     }
 }
@@ -168,9 +168,10 @@ impl Expiries {
 /// Returns the latest of the Event's timestamps that indicate a write.
 fn last_written(event: &Value) -> Option<Timestamp> {
     let times = ["/metadata/creationTimestamp", "/lastTimestamp", "/eventTime", "/series/lastObservedTime"];
-    let own = times.iter().filter_map(|at| event.pointer(at));
+    let timestamps = times.iter().filter_map(|at| event.pointer(at));
     let managed = event.pointer("/metadata/managedFields").and_then(Value::as_array).into_iter().flatten();
-    own.chain(managed.filter_map(|entry| entry.get("time")))
+    timestamps
+        .chain(managed.filter_map(|entry| entry.get("time")))
         .filter_map(|time| time.as_str()?.parse().ok())
         .max()
 }
@@ -216,7 +217,7 @@ mod tests {
         }
 
         /// Waits for `time`, then asserts which Events remain.
-        async fn after(&self, time: Duration, left: &[&str]) {
+        async fn assert_remaining_after(&self, time: Duration, left: &[&str]) {
             tokio::time::sleep(time).await;
             // The paused clock does not advance while the deletions run on their blocking thread.
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -231,16 +232,16 @@ mod tests {
         fixture.write("again");
         tokio::time::sleep(TTL / 2).await;
         fixture.local.update(EVENTS, ("default", "again"), |event| event["count"] = json!(2)).unwrap();
-        fixture.after(TTL / 4, &["again", "found", "once"]).await;
-        fixture.after(TTL / 2, &["again"]).await;
-        fixture.after(TTL / 2, &[]).await;
+        fixture.assert_remaining_after(TTL / 4, &["again", "found", "once"]).await;
+        fixture.assert_remaining_after(TTL / 2, &["again"]).await;
+        fixture.assert_remaining_after(TTL / 2, &[]).await;
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_zero_ttl_disables_expiry() {
         let fixture = Fixture::start(Duration::ZERO, &["found"]);
         fixture.write("kept");
-        fixture.after(Duration::from_hours(1000), &["found", "kept"]).await;
+        fixture.assert_remaining_after(Duration::from_hours(1000), &["found", "kept"]).await;
     }
 
     #[tokio::test]
@@ -274,7 +275,7 @@ mod tests {
         expiries.postpone(vec![(key("a"), 7)], now + Duration::from_secs(1));
         assert_eq!(expiries.next(), Some(now + Duration::from_secs(1)));
         assert_eq!(expiries.due(now + Duration::from_secs(1), 9), [(key("a"), 7)]);
-        assert_eq!(expiries.of.len(), 1);
+        assert_eq!(expiries.by_key.len(), 1);
     }
 
     #[test]
@@ -296,7 +297,8 @@ mod tests {
         let times = ["2026-01-01T11:00:00Z", "2026-01-01T11:55:00Z", "2026-01-01T13:00:00Z"];
         let stored: Vec<_> = ["old", "young", "ahead"].iter().zip(times).map(|(n, t)| stored(n, t)).collect();
         expiries.add_listed(&stored, now, at);
-        let end = |name: &str| expiries.of[&Key { namespace: "default".into(), name: name.into() }].0 - at;
-        assert_eq!((end("old"), end("young"), end("ahead")), (Duration::ZERO, TTL / 2, TTL));
+        let expiry =
+            |name: &str| expiries.by_key[&Key { namespace: "default".into(), name: name.into() }].0 - at;
+        assert_eq!((expiry("old"), expiry("young"), expiry("ahead")), (Duration::ZERO, TTL / 2, TTL));
     }
 }

@@ -27,7 +27,7 @@ use crate::registry::verbs::{self, Api, Computed, FOREGROUND, ORPHAN, Rules};
 use crate::store::{Event, EventType, ResourceId, Stored};
 
 /// The interval at which all objects that have an owner are checked again, regardless of events.
-const SWEEP_EVERY: Duration = Duration::from_secs(30);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The field manager of the collector's writes, which is the User-Agent of upstream's collector.
 const MANAGER: &str = "kube-controller-manager";
@@ -36,11 +36,11 @@ const MANAGER: &str = "kube-controller-manager";
 pub async fn run(api: Arc<Api>, closing: CancellationToken) {
     let collector = Collector { api };
     let mut events = collector.events();
-    let mut sweep = tokio::time::interval(SWEEP_EVERY);
+    let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     loop {
         tokio::select! {
             () = closing.cancelled() => return,
-            Some(batch) = events.next() => collector.take(&batch),
+            Some(batch) = events.next() => collector.handle_events(&batch),
             _ = sweep.tick() => collector.sweep(),
         }
     }
@@ -58,16 +58,16 @@ impl Collector {
         follow(&self.api, built_in.chain(registry.custom.reserved()))
     }
 
-    fn take(&self, batch: &[Arc<Event>]) {
+    fn handle_events(&self, batch: &[Arc<Event>]) {
         for event in batch {
-            let place = ObjectRef::of(event);
+            let object_ref = ObjectRef::of(event);
             if event.ty == EventType::Deleted {
-                self.owner_gone(event);
+                self.handle_deletion(event);
             } else if has_owners(&event.object) && !event.previous.as_deref().is_some_and(has_owners) {
-                self.check_owners(&place);
+                self.check_owners(&object_ref);
             }
             if event.ty != EventType::Deleted && contains(&event.object.body, b"\"deletionTimestamp\"") {
-                self.finish(&place);
+                self.finish_deletion(&object_ref);
             }
         }
     }
@@ -87,26 +87,26 @@ impl Collector {
                 .map(|(id, stored)| ObjectRef::new(id, &stored.namespace, &stored.name))
                 .collect()
         });
-        for place in &waiting {
-            self.finish(place);
+        for object_ref in &waiting {
+            self.finish_deletion(object_ref);
         }
     }
 
     /// Handles a deleted object: checks its dependents, and the owners that wait for its deletion.
-    fn owner_gone(&self, event: &Event) {
-        let has_uid = |uid: &str| self.api.store.read(|view| view.index().owners.has_dependents(uid));
+    fn handle_deletion(&self, event: &Event) {
+        let is_owner = |uid: &str| self.api.store.read(|view| view.index().owners.has_dependents(uid));
         let owned = has_owners(&event.object);
         let body = object::parse(&event.object.body);
         let uid = meta(&body, "uid");
-        if has_uid(uid) {
+        if is_owner(uid) {
             for key in self.dependents(uid) {
                 self.check_owners(&ObjectRef::from(&key));
             }
         }
         if owned {
             for owner in owners_of(&body) {
-                if let Some(place) = self.owner_ref(&owner, meta(&body, "namespace")) {
-                    self.finish(&place);
+                if let Some(object_ref) = self.locate_owner(&owner, meta(&body, "namespace")) {
+                    self.finish_deletion(&object_ref);
                 }
             }
         }
@@ -117,8 +117,8 @@ impl Collector {
     }
 
     /// Deletes an object if none of its owners remains. Otherwise, removes its references to deleted owners.
-    fn check_owners(&self, place: &ObjectRef) {
-        let Some(body) = self.read(place) else { return };
+    fn check_owners(&self, object_ref: &ObjectRef) {
+        let Some(body) = self.read(object_ref) else { return };
         if is_deleting(&body) {
             return;
         }
@@ -127,18 +127,18 @@ impl Collector {
         if states.is_empty() {
             return;
         }
-        let solid = states.contains(&OwnerState::Exists);
-        let dangling = states.contains(&OwnerState::Gone);
+        let has_live_owner = states.contains(&OwnerState::Exists);
+        let has_deleted_owner = states.contains(&OwnerState::Gone);
         let waiting = states.contains(&OwnerState::WaitsForDependents);
-        if solid {
-            if dangling || waiting {
+        if has_live_owner {
+            if has_deleted_owner || waiting {
                 let kept: Vec<&str> = owners
                     .iter()
                     .zip(&states)
                     .filter(|(_, state)| **state == OwnerState::Exists)
                     .map(|(owner, _)| owner.uid.as_str())
                     .collect();
-                self.keep_owners(place, &kept);
+                self.keep_owners(object_ref, &kept);
             }
             return;
         }
@@ -148,7 +148,7 @@ impl Collector {
         } else {
             finalizer_policy(&body)
         };
-        self.delete(place, &body, propagation);
+        self.delete(object_ref, &body, propagation);
     }
 
     fn has_dependents(&self, body: &Value) -> bool {
@@ -156,8 +156,8 @@ impl Collector {
     }
 
     /// Removes the collector's finalizer from an object that is being deleted, once its dependents are orphaned or deleted.
-    fn finish(&self, place: &ObjectRef) {
-        let Some(body) = self.read(place) else { return };
+    fn finish_deletion(&self, object_ref: &ObjectRef) {
+        let Some(body) = self.read(object_ref) else { return };
         if !is_deleting(&body) {
             return;
         }
@@ -168,7 +168,7 @@ impl Collector {
                 self.drop_owner(&ObjectRef::from(&key), &uid);
             }
             if self.dependents(&uid).is_empty() {
-                self.drop_finalizer(place, ORPHAN);
+                self.drop_finalizer(object_ref, ORPHAN);
             }
         } else if finalizers.contains(&FOREGROUND) {
             let blocking = |key: &&ObjectKey| self.blocks(&ObjectRef::from(*key), &uid);
@@ -178,7 +178,7 @@ impl Collector {
             }
             // The dependents that could be deleted immediately are gone by now.
             if !dependents.iter().any(|key| blocking(&key)) {
-                self.drop_finalizer(place, FOREGROUND);
+                self.drop_finalizer(object_ref, FOREGROUND);
             }
         }
     }
@@ -189,11 +189,11 @@ impl Collector {
     }
 
     fn state_of(&self, owner: &Owner, dependent: &Value) -> OwnerState {
-        let Some(place) = self.owner_ref(owner, meta(dependent, "namespace")) else {
+        let Some(object_ref) = self.locate_owner(owner, meta(dependent, "namespace")) else {
             // This server does not know the owner's kind, so it assumes that the owner exists.
             return OwnerState::Exists;
         };
-        match self.read(&place) {
+        match self.read(&object_ref) {
             Some(body) if meta(&body, "uid") == owner.uid => {
                 let foreground = is_deleting(&body) && meta_list(&body, "finalizers").contains(&FOREGROUND);
                 if foreground { OwnerState::WaitsForDependents } else { OwnerState::Exists }
@@ -203,18 +203,21 @@ impl Collector {
     }
 
     /// Returns the location of an owner, which is either in the dependent's namespace or cluster-scoped.
-    fn owner_ref(&self, owner: &Owner, namespace: &str) -> Option<ObjectRef> {
+    fn locate_owner(&self, owner: &Owner, namespace: &str) -> Option<ObjectRef> {
         let id = self.api.registry.id_of_kind(&owner.api_version, &owner.kind)?;
         let namespace = if self.api.registry.info(id).namespaced() { namespace } else { "" };
         Some(ObjectRef::new(id, namespace, &owner.name))
     }
 
-    fn read(&self, place: &ObjectRef) -> Option<Value> {
-        let found = self.api.store.read(|view| view.get(place.id, &place.namespace, &place.name).cloned());
+    fn read(&self, object_ref: &ObjectRef) -> Option<Value> {
+        let found = self
+            .api
+            .store
+            .read(|view| view.get(object_ref.id, &object_ref.namespace, &object_ref.name).cloned());
         found.map(|stored| object::parse(&stored.body))
     }
 
-    fn delete(&self, place: &ObjectRef, body: &Value, propagation: Propagation) {
+    fn delete(&self, object_ref: &ObjectRef, body: &Value, propagation: Propagation) {
         let options = DeleteOptions {
             preconditions: Preconditions {
                 uid: Some(meta(body, "uid").to_owned()),
@@ -223,11 +226,14 @@ impl Collector {
             propagation: Some(propagation),
             ..DeleteOptions::default()
         };
-        log_failure(place, verbs::delete(&self.api, &place.target(), &options, Timestamp::now()).map(drop));
+        log_failure(
+            object_ref,
+            verbs::delete(&self.api, &object_ref.target(), &options, Timestamp::now()).map(drop),
+        );
     }
 
-    fn keep_owners(&self, place: &ObjectRef, uids: &[&str]) {
-        self.edit(place, |object| {
+    fn keep_owners(&self, object_ref: &ObjectRef, uids: &[&str]) {
+        self.edit(object_ref, |object| {
             let uids: HashSet<&str> = uids.iter().copied().collect();
             edit_owners(object, |owners| {
                 owners.retain(|owner| owner["uid"].as_str().is_some_and(|uid| uids.contains(uid)));
@@ -235,14 +241,14 @@ impl Collector {
         });
     }
 
-    fn drop_owner(&self, place: &ObjectRef, uid: &str) {
-        self.edit(place, |object| {
+    fn drop_owner(&self, object_ref: &ObjectRef, uid: &str) {
+        self.edit(object_ref, |object| {
             edit_owners(object, |owners| owners.retain(|owner| owner["uid"] != uid));
         });
     }
 
-    fn drop_finalizer(&self, place: &ObjectRef, finalizer: &str) {
-        self.edit(place, |object| {
+    fn drop_finalizer(&self, object_ref: &ObjectRef, finalizer: &str) {
+        self.edit(object_ref, |object| {
             let left: Vec<&str> =
                 meta_list(object, "finalizers").into_iter().filter(|known| *known != finalizer).collect();
             let left = (!left.is_empty()).then(|| json!(left));
@@ -250,22 +256,28 @@ impl Collector {
         });
     }
 
-    fn edit(&self, place: &ObjectRef, change: impl FnOnce(&mut Value)) {
+    fn edit(&self, object_ref: &ObjectRef, change: impl FnOnce(&mut Value)) {
         let options = WriteOptions { manager: MANAGER.to_owned(), ..WriteOptions::default() };
-        let result =
-            verbs::change(&self.api, &place.target(), &options, Timestamp::now(), Rules::default(), |live| {
+        let result = verbs::change(
+            &self.api,
+            &object_ref.target(),
+            &options,
+            Timestamp::now(),
+            Rules::default(),
+            |live| {
                 let mut object = live.cloned().unwrap_or_default();
                 change(&mut object);
                 Ok(Computed { object, warnings: Vec::new(), tracked: false })
-            });
-        log_failure(place, result.map(drop));
+            },
+        );
+        log_failure(object_ref, result.map(drop));
     }
 }
 
 /// Logs an error, unless the object was deleted or changed concurrently, in which case another event follows.
-fn log_failure(place: &ObjectRef, result: Result<(), ApiError>) {
+fn log_failure(object_ref: &ObjectRef, result: Result<(), ApiError>) {
     if let Err(error) = result.or_else(|e| if matches!(e.code(), 404 | 409) { Ok(()) } else { Err(e) }) {
-        tracing::warn!(namespace = %place.namespace, name = %place.name, %error, "garbage collection failed");
+        tracing::warn!(namespace = %object_ref.namespace, name = %object_ref.name, %error, "garbage collection failed");
     }
 }
 

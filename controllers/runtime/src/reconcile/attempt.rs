@@ -113,7 +113,7 @@ impl<K> Attempt<K> {
         }
     }
 
-    pub(super) fn after(self, work: &Work) -> Self {
+    pub(super) fn with_work(self, work: &Work) -> Self {
         self.record.lock().trigger = work.trigger.clone();
         Self { waited: work.waited, retries: work.retries, delay: work.delay.clone(), ..self }
     }
@@ -294,13 +294,13 @@ impl<K> Attempt<K> {
         self.record.lock().needs_recheck
     }
 
-    pub(super) fn a_request_succeeded(&self) -> bool {
+    pub(super) fn any_request_succeeded(&self) -> bool {
         let record = self.record.lock();
         record.reads > 0 || !record.written.is_empty()
     }
 
     /// Records the writes of this reconcile, because they delay the key's next reconcile.
-    pub(super) fn pace(&self, pacing: &mut WriteHistory, now: Instant) {
+    pub(super) fn record_pacing(&self, pacing: &mut WriteHistory, now: Instant) {
         let record = self.record.lock();
         if let Some(planning) = record.planning {
             pacing.wrote(&self.object, record.writes_sent, self.clock.begun + planning);

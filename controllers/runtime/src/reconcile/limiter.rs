@@ -13,7 +13,7 @@ use service_client::text::Text;
 
 use crate::controller::ObjectName;
 
-/// Selects the queue (a [`Line`]) in which a key waits. If a key has several events, the variant that is declared first applies.
+/// Selects the queue (a [`FairQueue`]) in which a key waits. If a key has several events, the variant that is declared first applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
     Removal,
@@ -22,13 +22,13 @@ pub(super) enum Priority {
     Other,
 }
 
-/// The order in which the lines get permits. An empty line is skipped.
+/// The order in which the queues get permits. An empty queue is skipped.
 const TURNS: [Priority; 7] = {
     use Priority::{FirstEndpoint, Other, Removal};
     [Removal, FirstEndpoint, Removal, FirstEndpoint, Removal, FirstEndpoint, Other]
 };
 
-/// The line of a waiting key, and its place in the order of arrival.
+/// The queue of a waiting key, and its place in the order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ticket {
     pub(super) priority: Priority,
@@ -38,11 +38,11 @@ pub(super) struct Ticket {
 /// The permits of one controller, and the keys that wait for a permit.
 #[derive(Debug)]
 pub(super) struct Limiter {
-    free: usize,
+    free_permits: usize,
     /// The permits in use, by namespace.
-    held: HashMap<Text, usize>,
+    permits_in_use: HashMap<Text, usize>,
     /// The waiting keys, by [`Priority`].
-    lines: [Line; 3],
+    queues: [FairQueue; 3],
     /// The position in [`TURNS`].
     turn: usize,
     arrivals: u64,
@@ -50,7 +50,7 @@ pub(super) struct Limiter {
 
 /// Waiting keys of one priority.
 #[derive(Debug, Default)]
-struct Line {
+struct FairQueue {
     /// The namespaces of `keys`, in the order of their turns.
     turns: VecDeque<Text>,
     keys: HashMap<Text, BTreeMap<u64, ObjectName>>,
@@ -59,9 +59,9 @@ struct Line {
 impl Limiter {
     pub(super) fn new(permits: usize) -> Self {
         Self {
-            free: permits.max(1),
-            held: HashMap::default(),
-            lines: Default::default(),
+            free_permits: permits.max(1),
+            permits_in_use: HashMap::default(),
+            queues: Default::default(),
             turn: 0,
             arrivals: 0,
         }
@@ -70,48 +70,51 @@ impl Limiter {
     /// Adds a key that waits for a permit.
     pub(super) fn push(&mut self, key: ObjectName, priority: Priority) -> Ticket {
         self.arrivals += 1;
-        self.lines[priority as usize].push(key, self.arrivals);
+        self.queues[priority as usize].push(key, self.arrivals);
         Ticket { priority, number: self.arrivals }
     }
 
     /// Removes a waiting key.
     pub(super) fn remove(&mut self, key: &ObjectName, ticket: Ticket) {
-        if let Some(keys) = self.lines[ticket.priority as usize].keys.get_mut(&key.namespace) {
+        if let Some(keys) = self.queues[ticket.priority as usize].keys.get_mut(&key.namespace) {
             keys.remove(&ticket.number);
         }
     }
 
     /// Gives a permit to the next key, if a permit is free.
     pub(super) fn grant(&mut self) -> Option<ObjectName> {
-        let Self { free, held, lines, turn, .. } = self;
-        if *free == 0 {
+        let Self { free_permits, permits_in_use, queues, turn, .. } = self;
+        if *free_permits == 0 {
             return None;
         }
-        let may_run = |namespace: &Text| *free > 1 || namespace.is_empty() || !held.contains_key(namespace);
+        let may_run = |namespace: &Text| {
+            *free_permits > 1 || namespace.is_empty() || !permits_in_use.contains_key(namespace)
+        };
         let mut turns = (*turn..*turn + TURNS.len()).map(|turn| turn % TURNS.len());
-        let (served, key) = turns.find_map(|turn| Some((turn, lines[TURNS[turn] as usize].pop(may_run)?)))?;
-        // The turn advances only if keys are waiting in another line.
-        let is_contended = lines
+        let (served, key) =
+            turns.find_map(|turn| Some((turn, queues[TURNS[turn] as usize].pop(may_run)?)))?;
+        // The turn advances only if keys are waiting in another queue.
+        let is_contended = queues
             .iter()
             .enumerate()
-            .any(|(line, keys)| line != TURNS[served] as usize && !keys.turns.is_empty());
+            .any(|(index, queue)| index != TURNS[served] as usize && !queue.turns.is_empty());
         self.turn = if is_contended { served + 1 } else { 0 };
-        self.free -= 1;
-        *self.held.entry(key.namespace.clone()).or_default() += 1;
+        self.free_permits -= 1;
+        *self.permits_in_use.entry(key.namespace.clone()).or_default() += 1;
         Some(key)
     }
 
     /// Releases the permit of a key.
     pub(super) fn release(&mut self, key: &ObjectName) {
-        self.free += 1;
-        match self.held.get_mut(&key.namespace) {
-            Some(held) if *held > 1 => *held -= 1,
-            _ => drop(self.held.remove(&key.namespace)),
+        self.free_permits += 1;
+        match self.permits_in_use.get_mut(&key.namespace) {
+            Some(permits_in_use) if *permits_in_use > 1 => *permits_in_use -= 1,
+            _ => drop(self.permits_in_use.remove(&key.namespace)),
         }
     }
 }
 
-impl Line {
+impl FairQueue {
     fn push(&mut self, key: ObjectName, arrival: u64) {
         let keys = self.keys.entry(key.namespace.clone()).or_insert_with(|| {
             self.turns.push_back(key.namespace.clone());
@@ -162,13 +165,15 @@ mod tests {
         limiter
     }
 
-    fn order(limiter: &mut Limiter) -> String {
+    fn grant_order(limiter: &mut Limiter) -> String {
         let mut names = Vec::new();
         while let Some(key) = limiter.grant() {
             limiter.release(&key);
             names.push(key.name.to_string());
         }
-        assert!(limiter.held.is_empty() && limiter.lines.iter().all(|line| line.keys.is_empty()));
+        assert!(
+            limiter.permits_in_use.is_empty() && limiter.queues.iter().all(|queue| queue.keys.is_empty())
+        );
         names.join(" ")
     }
 
@@ -178,7 +183,7 @@ mod tests {
     #[case::no_key_starves("a1 a2 b1! b2! b3! b4! b5!", "b1! b2! b3! a1 b4! b5! a2")]
     #[case::first_endpoints_alternate_with_removals("a1 a2+ a3+ a4! a5! a6!", "a4! a2+ a5! a3+ a6! a1")]
     fn keys_are_served_fairly(#[case] pushed: &str, #[case] served: &str) {
-        assert_eq!(order(&mut limiter(1, pushed)), served);
+        assert_eq!(grant_order(&mut limiter(1, pushed)), served);
     }
 
     #[test]
@@ -187,7 +192,7 @@ mod tests {
         let ticket = limiter.push(key("b1"), Priority::Other);
         limiter.remove(&key("b1"), ticket);
         limiter.push(key("b1"), Priority::Removal);
-        assert_eq!(order(&mut limiter), "b1 a1 a2");
+        assert_eq!(grant_order(&mut limiter), "b1 a1 a2");
     }
 
     #[test]

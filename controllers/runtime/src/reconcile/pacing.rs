@@ -41,15 +41,15 @@ pub enum Urgency {
 
 /// The recent writes of one key.
 #[derive(Clone, Copy, Debug, Default)]
-struct Recent {
+struct RecentWrites {
     /// The last writes, the latest first.
     writes: [Option<Instant>; STEPS],
     /// The key is not reconciled before this time.
     paused_until: Option<Instant>,
 }
 
-impl Recent {
-    fn is_over(&self, now: Instant) -> bool {
+impl RecentWrites {
+    fn has_expired(&self, now: Instant) -> bool {
         self.writes[0].is_none_or(|last| now.duration_since(last) >= WINDOW)
             && self.paused_until.is_none_or(|until| until <= now)
     }
@@ -58,9 +58,9 @@ impl Recent {
 /// The recent writes of all keys.
 #[derive(Debug, Default)]
 pub(crate) struct WriteHistory {
-    recent: HashMap<ObjectName, Recent>,
+    recent: HashMap<ObjectName, RecentWrites>,
     /// The keys, in the order in which their records can expire.
-    order: VecDeque<(Instant, ObjectName)>,
+    expiry_order: VecDeque<(Instant, ObjectName)>,
 }
 
 impl WriteHistory {
@@ -90,26 +90,26 @@ impl WriteHistory {
 
     /// Records that `writes` writes were sent for a key.
     pub(crate) fn wrote(&mut self, key: &ObjectName, writes: usize, now: Instant) {
-        self.forget(now);
+        self.remove_expired(now);
         let recent = self.recent.entry(key.clone()).or_default();
         for _ in 0..writes.min(STEPS) {
             recent.writes.rotate_right(1);
             recent.writes[0] = Some(now);
         }
-        self.order.push_back((now + WINDOW, key.clone()));
+        self.expiry_order.push_back((now + WINDOW, key.clone()));
     }
 
     /// Pauses a key.
     pub(crate) fn rest(&mut self, key: &ObjectName, rest: Duration, now: Instant) {
-        self.forget(now);
+        self.remove_expired(now);
         self.recent.entry(key.clone()).or_default().paused_until = Some(now + rest);
-        self.order.push_back((now + rest.max(WINDOW), key.clone()));
+        self.expiry_order.push_back((now + rest.max(WINDOW), key.clone()));
     }
 
     /// Drops the keys that are no longer delayed.
-    fn forget(&mut self, now: Instant) {
-        while let Some((_, key)) = self.order.pop_front_if(|(at, _)| *at <= now) {
-            if self.recent.get(&key).is_some_and(|recent| recent.is_over(now)) {
+    fn remove_expired(&mut self, now: Instant) {
+        while let Some((_, key)) = self.expiry_order.pop_front_if(|(at, _)| *at <= now) {
+            if self.recent.get(&key).is_some_and(|recent| recent.has_expired(now)) {
                 self.recent.remove(&key);
             }
         }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     /// Simulates a write whenever the key is due. Returns the number of writes and the longest wait.
-    fn play(events: &[(u64, Urgency)]) -> (usize, Duration) {
+    fn simulate_writes(events: &[(u64, Urgency)]) -> (usize, Duration) {
         let (mut pacing, begun) = (WriteHistory::default(), Instant::now());
         let (mut due, mut since): (Option<Instant>, Option<Instant>) = (None, None);
         let (mut writes, mut longest) = (0, Duration::ZERO);
@@ -152,23 +152,23 @@ mod tests {
 
     #[test]
     fn the_first_change_never_waits() {
-        assert_eq!(play(&[(0, Urgency::In)]), (1, Duration::ZERO));
-        assert_eq!(play(&[(0, Urgency::Out), (1500, Urgency::In)]), (2, Duration::ZERO));
+        assert_eq!(simulate_writes(&[(0, Urgency::In)]), (1, Duration::ZERO));
+        assert_eq!(simulate_writes(&[(0, Urgency::Out), (1500, Urgency::In)]), (2, Duration::ZERO));
     }
 
     #[test]
     fn removals_are_batched_for_no_longer_than_20_ms() {
         let burst: Vec<_> = (0..100).map(|at| (at, Urgency::Out)).collect();
-        let (writes, longest) = play(&burst);
+        let (writes, longest) = simulate_writes(&burst);
         assert!(writes <= 6, "{writes} writes in 100 ms");
         assert!(longest <= BURST, "{longest:?}");
     }
 
     #[test]
-    fn a_roll_out_costs_four_writes_a_second() {
+    fn a_rollout_is_paced_to_four_writes_per_second() {
         // In 8 s, 350 pods each get an address and become ready a little later.
-        let roll_out: Vec<_> = (0..700).map(|n| (n * 8000 / 700, Urgency::In)).collect();
-        let (writes, longest) = play(&roll_out);
+        let rollout: Vec<_> = (0..700).map(|n| (n * 8000 / 700, Urgency::In)).collect();
+        let (writes, longest) = simulate_writes(&rollout);
         assert!((32..=40).contains(&writes), "{writes} writes");
         assert!(longest <= STEP * 4, "{longest:?}");
     }
@@ -180,7 +180,7 @@ mod tests {
             let key = ObjectName::new("ns", n.to_string());
             pacing.wrote(&key, 3, begun + ms(n * 10));
         }
-        assert!(pacing.recent.len() <= 101 && pacing.order.len() <= 101, "{}", pacing.recent.len());
+        assert!(pacing.recent.len() <= 101 && pacing.expiry_order.len() <= 101, "{}", pacing.recent.len());
     }
 
     #[test]

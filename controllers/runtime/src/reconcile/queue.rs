@@ -103,7 +103,7 @@ impl WorkQueue {
         let (schedule, input) = &mut *self.state.lock();
         let (requeue_after, input) = (schedule.finish(key, Instant::now()), input.as_mut()?);
         if requeue_after.is_none() {
-            input.store.apply_watcher_event(&Event::Delete(stored(key)));
+            input.store.apply_watcher_event(&Event::Delete(stored_key(key)));
         }
         for key in schedule.wakeups.drain(..) {
             input.wake(&key);
@@ -114,7 +114,7 @@ impl WorkQueue {
 
 impl Input {
     fn wake(&mut self, key: &ObjectName) {
-        let stored = stored(key);
+        let stored = stored_key(key);
         let reference = ObjectRef::from_obj(&stored);
         self.store.apply_watcher_event(&Event::Apply(stored));
         // This fails only after the controller has stopped.
@@ -122,7 +122,7 @@ impl Input {
     }
 }
 
-fn stored(key: &ObjectName) -> StoredKey {
+fn stored_key(key: &ObjectName) -> StoredKey {
     let (namespace, name) = (Some(key.namespace.to_string()), Some(key.name.to_string()));
     StoredKey { metadata: ObjectMeta { namespace, name, ..ObjectMeta::default() }, ..StoredKey::default() }
 }

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::attempt::Attempt;
 use super::queue::{StoredKey, WorkQueue, name_of};
-use super::schedule::{Pause, Turn, Waits, Work};
+use super::schedule::{Pause, RetryDelays, WakeAction, Work};
 use crate::client::KubeApi;
 use crate::controller::{ControllerId, Key, ObjectName};
 use crate::report::events::{REPEAT_WARNINGS, Reporter};
@@ -118,7 +118,7 @@ pub(crate) async fn run<K: Send + Sync + 'static>(
     let reconciles = Controller::for_stream(stream::empty(), store)
         .reconcile_on(triggers)
         .graceful_shutdown_on(stop.cancelled_owned())
-        .run(wake, |_, never, _| match *never {}, Arc::clone(&context));
+        .run(handle_wakeup, |_, never, _| match *never {}, Arc::clone(&context));
     let warnings = async {
         loop {
             tokio::time::sleep(REPEAT_WARNINGS).await;
@@ -134,15 +134,15 @@ pub(crate) async fn run<K: Send + Sync + 'static>(
 }
 
 /// Reconciles a key that kube's `Controller` woke, if the key is due and gets a permit.
-async fn wake<R: Reconciler<K>, K>(
+async fn handle_wakeup<R: Reconciler<K>, K>(
     stored: Arc<StoredKey>,
     context: Arc<Context<R, K>>,
 ) -> Result<Action, Infallible> {
     let key = name_of(&stored);
     let requeue_after = match context.queue.update(|schedule, now| schedule.start(&key, now)) {
-        Turn::Wait => None,
-        Turn::Later(delay) => Some(delay),
-        Turn::Run(work) => {
+        WakeAction::Wait => None,
+        WakeAction::Later(delay) => Some(delay),
+        WakeAction::Run(work) => {
             // The future is boxed, because most wake-ups during a backlog do not reach this branch.
             Box::pin(context.reconcile(&key, work)).await;
             context.queue.finish(&key)
@@ -157,7 +157,7 @@ impl<R: Reconciler<K>, K> Context<R, K> {
         let controller = self.queue.controller;
         let running = metrics.reconcile_began(controller, Some(work.waited.queued));
         let attempt =
-            Attempt::begin((self.key_of)(key), controller, key.clone(), metrics, listeners).after(&work);
+            Attempt::begin((self.key_of)(key), controller, key.clone(), metrics, listeners).with_work(&work);
         let outcome = match shadow(api) {
             Some(shadow) => {
                 let key = format!("{}/{} ({})", key.namespace, key.name, controller.name());
@@ -168,14 +168,14 @@ impl<R: Reconciler<K>, K> Context<R, K> {
         drop(running);
         attempt.report(events);
 
-        let Waits { backoff, pause } = self.queue.update(|schedule, now| {
-            attempt.pace(&mut schedule.pacing, now);
+        let RetryDelays { backoff, pause } = self.queue.update(|schedule, now| {
+            attempt.record_pacing(&mut schedule.pacing, now);
             match &outcome {
                 Ok(requeue_after) => {
                     let requeue_after =
                         requeue_after.iter().copied().chain(attempt.needs_recheck().then_some(RECHECK)).min();
                     schedule.succeeded(key, requeue_after, now);
-                    Waits::default()
+                    RetryDelays::default()
                 }
                 Err(Error::Request(error)) => schedule.failed(key, work, Some(error), now),
                 Err(Error::Postponed) => schedule.failed(key, work, None, now),
@@ -189,7 +189,7 @@ impl<R: Reconciler<K>, K> Context<R, K> {
                 SyncResult::Error
             }
             Err(Error::Postponed) => SyncResult::Stale,
-            Ok(_) if attempt.a_request_succeeded() => {
+            Ok(_) if attempt.any_request_succeeded() => {
                 failures.record_success(&subject);
                 SyncResult::Success
             }

@@ -74,11 +74,11 @@ impl<K> WorkItem<K> {
 #[derive(Debug)]
 pub(super) struct Schedule {
     entries: HashMap<ObjectName, Entry>,
-    /// The permits, by [`Lane`].
+    /// The permits, by [`PermitPool`].
     limiters: [Limiter; 2],
     pub(super) pacing: WriteHistory,
     /// `--…-batch-period`: how long the reconcile for a pod change is delayed.
-    batch: Duration,
+    batch_period: Duration,
     /// The total number of enqueues, for all keys.
     pub(super) added: u64,
     /// The keys that kube's `Controller` has to wake now.
@@ -92,13 +92,13 @@ struct Entry {
     events: Option<Events>,
     trigger: Trigger,
     priority: Priority,
-    lane: Lane,
+    permit_pool: PermitPool,
     /// When the next reconcile is due, if the last reconcile failed or asked to be repeated.
     retry_at: Option<Instant>,
     /// Whether the wait for `retry_at` ends early when an outage ends or new credentials arrive.
     awaits_server: bool,
     /// Whether the retry at `retry_at` needs one of the few permits for retries.
-    is_budgeted: bool,
+    needs_retry_permit: bool,
     backoff: Backoff,
     retries: u32,
     delay: Option<Arc<Delay>>,
@@ -113,9 +113,9 @@ enum Phase {
     Running,
 }
 
-/// Which permits a key uses. The lane changes only while the key holds no permit.
+/// Which permits a key uses. The pool changes only while the key holds no permit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Lane {
+enum PermitPool {
     #[default]
     Events,
     Retries,
@@ -130,7 +130,7 @@ struct Events {
 
 /// What a key that was woken may do.
 #[derive(Debug)]
-pub(super) enum Turn {
+pub(super) enum WakeAction {
     /// The key must wait. It is woken again when it gets a permit or an event.
     Wait,
     /// The key is due after this time.
@@ -152,7 +152,7 @@ pub(super) struct Work {
 
 /// The waits after a failed reconcile.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Waits {
+pub(super) struct RetryDelays {
     /// The time until the retry.
     pub(super) backoff: Duration,
     pub(super) pause: Pause,
@@ -170,12 +170,12 @@ pub(super) enum Pause {
 }
 
 impl Schedule {
-    pub(super) fn new(concurrency: usize, batch: Duration) -> Self {
+    pub(super) fn new(concurrency: usize, batch_period: Duration) -> Self {
         Self {
             entries: HashMap::default(),
             limiters: [concurrency, concurrency.min(RETRY_PERMITS)].map(Limiter::new),
             pacing: WriteHistory::default(),
-            batch,
+            batch_period,
             added: 0,
             wakeups: Vec::new(),
         }
@@ -199,10 +199,13 @@ impl Schedule {
         }
         match entry.phase {
             Phase::Scheduled if is_sooner => self.wakeups.push(key),
-            Phase::Waiting(ticket) if entry.priority < ticket.priority || entry.lane == Lane::Retries => {
-                self.limiters[entry.lane as usize].remove(&key, ticket);
-                entry.lane = Lane::Events;
-                entry.phase = Phase::Waiting(self.limiters[entry.lane as usize].push(key, entry.priority));
+            Phase::Waiting(ticket)
+                if entry.priority < ticket.priority || entry.permit_pool == PermitPool::Retries =>
+            {
+                self.limiters[entry.permit_pool as usize].remove(&key, ticket);
+                entry.permit_pool = PermitPool::Events;
+                entry.phase =
+                    Phase::Waiting(self.limiters[entry.permit_pool as usize].push(key, entry.priority));
                 self.grant_permits();
             }
             _ => {}
@@ -217,38 +220,49 @@ impl Schedule {
     /// When a key is due: for its events or for its retry, whichever is sooner.
     fn due(&self, key: &ObjectName, entry: &Entry) -> Option<Instant> {
         let for_events = entry.events.map(|Events { urgency, first, last }| match urgency {
-            Urgency::Settle if self.batch < DEBOUNCE => (last + DEBOUNCE).min(first + LONGEST_DEBOUNCE),
-            Urgency::Out | Urgency::In | Urgency::Settle if !self.batch.is_zero() => first + self.batch,
+            Urgency::Settle if self.batch_period < DEBOUNCE => {
+                (last + DEBOUNCE).min(first + LONGEST_DEBOUNCE)
+            }
+            Urgency::Out | Urgency::In | Urgency::Settle if !self.batch_period.is_zero() => {
+                first + self.batch_period
+            }
             _ => self.pacing.due(key, urgency, first),
         });
         for_events.into_iter().chain(entry.retry_at).min().map(|due| self.pacing.rested(key, due))
     }
 
     /// Decides whether a key that was woken may be reconciled now.
-    pub(super) fn start(&mut self, key: &ObjectName, now: Instant) -> Turn {
+    pub(super) fn start(&mut self, key: &ObjectName, now: Instant) -> WakeAction {
         let Some(due) = self.entries.get(key).and_then(|entry| self.due(key, entry)) else {
-            return Turn::Wait;
+            return WakeAction::Wait;
         };
         if let Some(entry) = self.entries.get_mut(key).filter(|entry| entry.phase == Phase::Scheduled) {
             if due > now {
-                return Turn::Later(due - now);
+                return WakeAction::Later(due - now);
             }
-            entry.lane =
-                if entry.is_budgeted && entry.events.is_none() { Lane::Retries } else { Lane::Events };
+            entry.permit_pool = if entry.needs_retry_permit && entry.events.is_none() {
+                PermitPool::Retries
+            } else {
+                PermitPool::Events
+            };
             entry.phase =
-                Phase::Waiting(self.limiters[entry.lane as usize].push(key.clone(), entry.priority));
+                Phase::Waiting(self.limiters[entry.permit_pool as usize].push(key.clone(), entry.priority));
             self.grant_permits();
             self.wakeups.retain(|granted| granted != key);
         }
         let Some(entry) = self.entries.get_mut(key).filter(|entry| entry.phase == Phase::Granted) else {
-            return Turn::Wait;
+            return WakeAction::Wait;
         };
-        let running =
-            Entry { phase: Phase::Running, lane: entry.lane, backoff: entry.backoff, ..Entry::default() };
+        let running = Entry {
+            phase: Phase::Running,
+            permit_pool: entry.permit_pool,
+            backoff: entry.backoff,
+            ..Entry::default()
+        };
         let Entry { events, trigger, priority, retries, delay, .. } = std::mem::replace(entry, running);
         let first = events.map_or(due, |events| events.first);
         let due = due.min(now);
-        Turn::Run(Work {
+        WakeAction::Run(Work {
             trigger: if trigger.event().is_some() { trigger } else { Trigger::of(Event::Time) },
             waited: Times {
                 gathering: due.saturating_duration_since(first),
@@ -286,7 +300,7 @@ impl Schedule {
         work: Work,
         error: Option<&RequestError>,
         now: Instant,
-    ) -> Waits {
+    ) -> RetryDelays {
         let entry = self.entries.entry(key.clone()).or_default();
         let backoff = match error {
             Some(error @ (RequestError::Busy { .. } | RequestError::Unknown(_))) => {
@@ -303,22 +317,22 @@ impl Schedule {
             None => work.delay,
         };
         entry.priority = entry.priority.min(work.priority);
-        entry.is_budgeted = error.is_some() && !has_retry_after;
+        entry.needs_retry_permit = error.is_some() && !has_retry_after;
         entry.awaits_server =
             matches!(error, Some(RequestError::Unreachable(_) | RequestError::Rejected { code: 401, .. }));
         entry.trigger.again(work.trigger);
-        let pause = match entry.lane {
+        let pause = match entry.permit_pool {
             _ if has_retry_after => Pause::Fixed(backoff),
-            Lane::Retries if entry.is_budgeted => Pause::UntilEvent(RETRY_PAUSE),
-            Lane::Retries | Lane::Events => Pause::None,
+            PermitPool::Retries if entry.needs_retry_permit => Pause::UntilEvent(RETRY_PAUSE),
+            PermitPool::Retries | PermitPool::Events => Pause::None,
         };
-        Waits { backoff, pause }
+        RetryDelays { backoff, pause }
     }
 
     /// Releases the permit of a key. Returns the time until the key is due again, or `None` if the key needs no further reconcile.
     pub(super) fn finish(&mut self, key: &ObjectName, now: Instant) -> Option<Duration> {
         let mut entry = self.entries.remove(key)?;
-        self.limiters[entry.lane as usize].release(key);
+        self.limiters[entry.permit_pool as usize].release(key);
         self.grant_permits();
         let due = self.due(key, &entry)?;
         entry.phase = Phase::Scheduled;

@@ -81,7 +81,7 @@ impl Running {
     }
 
     /// The virtual times of a key's reconciles, rounded down to 10 ms: kube's timer adds a millisecond to each wake-up.
-    fn times(&self, name: &str) -> Vec<u128> {
+    fn reconcile_times(&self, name: &str) -> Vec<u128> {
         let log = self.script.log.lock();
         log.iter()
             .filter(|(key, _)| key == name)
@@ -94,25 +94,25 @@ impl Running {
     }
 }
 
-fn slow(latency: u64) -> Script {
+fn with_latency(latency: u64) -> Script {
     Script { latency: ms(latency), ..Script::default() }
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_during_a_reconcile_cause_one_more() {
-    let running = Running::start(4, Duration::ZERO, slow(100)).await;
+async fn events_during_a_reconcile_cause_one_more_reconcile() {
+    let running = Running::start(4, Duration::ZERO, with_latency(100)).await;
     for _ in 0..3 {
         running.enqueue("a", Urgency::Now);
         sleep(ms(10)).await;
     }
     sleep(ms(1000)).await;
-    assert_eq!(running.times("a"), [0, 100]);
+    assert_eq!(running.reconcile_times("a"), [0, 100]);
     assert_eq!(running.queue.depth(), (0, 3));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_removal_overtakes_a_backlog_even_if_its_key_already_waits() {
-    let running = Running::start(2, Duration::ZERO, slow(100)).await;
+    let running = Running::start(2, Duration::ZERO, with_latency(100)).await;
     (0..600).for_each(|number| running.enqueue(&number.to_string(), Urgency::In));
     sleep(ms(10)).await;
     running.enqueue("waiting", Urgency::In);
@@ -128,13 +128,13 @@ async fn a_removal_overtakes_a_backlog_even_if_its_key_already_waits() {
 #[tokio::test(start_paused = true)]
 async fn a_retry_joins_the_backlog_instead_of_waiting_for_its_end() {
     let failures = vec![("retried", RequestError::Unknown(String::new()))].into();
-    let running = Running::start(1, Duration::ZERO, Script { failures, ..slow(100) }).await;
+    let running = Running::start(1, Duration::ZERO, Script { failures, ..with_latency(100) }).await;
     running.enqueue("retried", Urgency::In);
     for _ in 0..100 {
         sleep(ms(50)).await;
         (0..4).for_each(|number| running.enqueue(&number.to_string(), Urgency::Now));
     }
-    assert_eq!(running.times("retried").len(), 2);
+    assert_eq!(running.reconcile_times("retried").len(), 2);
     assert!(running.position("retried") <= Some(6), "{:?}", running.script.log.lock());
 }
 
@@ -143,28 +143,30 @@ async fn the_end_of_an_outage_ends_only_the_backoffs_that_it_caused() {
     let busy = RequestError::Busy { message: String::new(), after: Some(ms(60_000)) };
     let mut failures = vec![("unreachable", RequestError::Unreachable(String::new())); 8];
     failures.push(("busy", busy));
-    let running = Running::start(4, Duration::ZERO, Script { failures: failures.into(), ..slow(0) }).await;
+    let running =
+        Running::start(4, Duration::ZERO, Script { failures: failures.into(), ..with_latency(0) }).await;
     running.enqueue("unreachable", Urgency::Now);
     running.enqueue("busy", Urgency::Now);
-    while running.times("unreachable").len() < 8 {
+    while running.reconcile_times("unreachable").len() < 8 {
         sleep(ms(10)).await;
     }
     // The failed retry keeps its permit for a moment. Its backoff is about six seconds.
     sleep(ms(500)).await;
     running.queue.server_returned();
     sleep(ms(10)).await;
-    assert_eq!([running.times("unreachable").len(), running.times("busy").len()], [9, 1]);
+    assert_eq!([running.reconcile_times("unreachable").len(), running.reconcile_times("busy").len()], [9, 1]);
 }
 
 #[rstest::rstest]
 #[case::retry_after(RequestError::Busy { message: String::new(), after: Some(ms(1000)) }, 0)]
 #[case::server_errors(RequestError::Unknown(String::new()), 300)]
 #[tokio::test(start_paused = true)]
-async fn failing_keys_share_a_budget_and_recover_at_full_speed(
+async fn retries_are_rate_limited_during_an_outage_but_not_after_it(
     #[case] error: RequestError,
     #[case] first_attempts: usize,
 ) {
-    let running = Running::start(8, Duration::ZERO, Script { outage: Some(error).into(), ..slow(1) }).await;
+    let running =
+        Running::start(8, Duration::ZERO, Script { outage: Some(error).into(), ..with_latency(1) }).await;
     (0..300).for_each(|number| running.enqueue(&number.to_string(), Urgency::Out));
     sleep(ms(20_000)).await;
     let failed = running.script.log.lock().len();
@@ -180,7 +182,7 @@ async fn failing_keys_share_a_budget_and_recover_at_full_speed(
 #[tokio::test(start_paused = true)]
 async fn an_event_does_not_wait_behind_retries(#[case] is_latest: bool) {
     let outage = Some(RequestError::Unknown(String::new())).into();
-    let running = Running::start(8, Duration::ZERO, Script { outage, ..slow(1) }).await;
+    let running = Running::start(8, Duration::ZERO, Script { outage, ..with_latency(1) }).await;
     (0..300).for_each(|number| running.enqueue(&number.to_string(), Urgency::Now));
     sleep(ms(1000)).await;
     // Backoffs have jitter, so only the log can tell which keys were retried.
@@ -189,7 +191,7 @@ async fn an_event_does_not_wait_behind_retries(#[case] is_latest: bool) {
     let name = &names[if is_latest { 299 } else { 0 }];
     running.enqueue(name, Urgency::Out);
     sleep(ms(5)).await;
-    assert_eq!(running.times(name).last(), Some(&1000), "{name}");
+    assert_eq!(running.reconcile_times(name).last(), Some(&1000), "{name}");
 }
 
 #[rstest::rstest]
@@ -203,22 +205,25 @@ async fn a_stream_of_events_is_batched(
     #[case] events: usize,
     #[case] expected: std::ops::RangeInclusive<usize>,
 ) {
-    let running = Running::start(4, Duration::ZERO, slow(0)).await;
+    let running = Running::start(4, Duration::ZERO, with_latency(0)).await;
     for _ in 0..events {
         running.enqueue("a", urgency);
         sleep(ms(period)).await;
     }
     sleep(ms(2000)).await;
-    assert!(expected.contains(&running.times("a").len()), "{:?}", running.times("a"));
+    assert!(expected.contains(&running.reconcile_times("a").len()), "{:?}", running.reconcile_times("a"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_period_delays_only_changes_of_pods() {
-    let running = Running::start(4, ms(500), slow(0)).await;
+    let running = Running::start(4, ms(500), with_latency(0)).await;
     let urgencies = [Urgency::Now, Urgency::Out, Urgency::In, Urgency::Settle];
     for urgency in urgencies {
         running.enqueue(&format!("{urgency:?}"), urgency);
     }
     sleep(ms(1000)).await;
-    assert_eq!(urgencies.map(|urgency| running.times(&format!("{urgency:?}"))), [[0], [500], [500], [500]]);
+    assert_eq!(
+        urgencies.map(|urgency| running.reconcile_times(&format!("{urgency:?}"))),
+        [[0], [500], [500], [500]]
+    );
 }

@@ -33,7 +33,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How many bytes of an object's name fit into an Event's name before the timestamp.
 const MAX_NAME_PREFIX_LEN: usize = 230;
 /// How many Events with the same reason an object gets in a [`PERIOD`] before further Events are combined.
-const BUDGET: u32 = 10;
+const MAX_EVENTS_PER_PERIOD: u32 = 10;
 const PERIOD: Duration = Duration::from_mins(1);
 
 /// One or more occurrences of an Event, with the message and the reconcile ID of the last occurrence.
@@ -76,7 +76,7 @@ impl Budgets {
     fn admit(&mut self, event: Series) -> Option<Series> {
         let ObjectEvent { namespace, name, uid, reason, .. } = &event.note;
         let budget = self.0.entry((namespace.clone(), name.clone(), uid.to_string(), *reason)).or_default();
-        if budget.spent < BUDGET {
+        if budget.spent < MAX_EVENTS_PER_PERIOD {
             budget.spent += 1;
             return Some(event);
         }
@@ -123,7 +123,7 @@ impl Reporter {
                     due.extend(budgets.end_period());
                 }
                 for event in due {
-                    deliver(&*api, &failures, &request(&event), event.note.reason).await;
+                    deliver(&*api, &failures, &create_request(&event), event.note.reason).await;
                 }
             }
         };
@@ -149,19 +149,21 @@ impl Reporter {
         reconciled: Option<&str>,
     ) {
         if note.warning {
-            let of = |kind: &str| (note.kind == kind).then_some(&*note.name);
+            let name_if_kind = |kind: &str| (note.kind == kind).then_some(&*note.name);
             let namespace = Some(&*note.namespace).filter(|namespace| !namespace.is_empty());
             line_of!(
                 controller,
                 warn,
                 controller = controller.name(),
                 namespace,
-                service = of("Service").or(of("Endpoints")).or(of("EndpointSlice").and(reconciled)),
-                servicecidr = of("ServiceCIDR"),
-                nodeportrange = of("NodePortRange"),
-                servicepool = of("ServicePool"),
-                pool = of("LoadBalancerPool").or(of("IPAddressPool")),
-                slices = of("EndpointSlice"),
+                service = name_if_kind("Service")
+                    .or(name_if_kind("Endpoints"))
+                    .or(name_if_kind("EndpointSlice").and(reconciled)),
+                servicecidr = name_if_kind("ServiceCIDR"),
+                nodeportrange = name_if_kind("NodePortRange"),
+                servicepool = name_if_kind("ServicePool"),
+                pool = name_if_kind("LoadBalancerPool").or(name_if_kind("IPAddressPool")),
+                slices = name_if_kind("EndpointSlice"),
                 reason = note.reason,
                 id = reconcile_id.map(tracing::field::display),
                 "{}",
@@ -209,8 +211,8 @@ async fn deliver(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reas
 /// Returns a name for an Event. The name is a valid DNS subdomain, even if the object is named by an IPv6 address or its name has the
 /// maximum length.
 fn event_name(object: &str, now: Timestamp) -> String {
-    let valid = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c.to_ascii_lowercase() } else { '-' };
-    let prefix: String = object.chars().map(valid).take(MAX_NAME_PREFIX_LEN).collect();
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c.to_ascii_lowercase() } else { '-' };
+    let prefix: String = object.chars().map(sanitize).take(MAX_NAME_PREFIX_LEN).collect();
     let time = format!("{:x}", now.as_nanosecond());
     let labels = prefix.split('.').map(|label| label.trim_matches('-')).filter(|label| !label.is_empty());
     labels.chain([time.as_str()]).collect::<Vec<_>>().join(".")
@@ -219,10 +221,10 @@ fn event_name(object: &str, now: Timestamp) -> String {
 /// The request that creates an Event at the time `now`.
 #[must_use]
 pub fn event(note: &Note, reconcile_id: Option<ReconcileId>, now: Timestamp) -> Write {
-    request(&Series::new(note.controller.into(), note.clone().into(), reconcile_id, now))
+    create_request(&Series::new(note.controller.into(), note.clone().into(), reconcile_id, now))
 }
 
-fn request(Series { controller, note, reconcile_id, first, last, count }: &Series) -> Write {
+fn create_request(Series { controller, note, reconcile_id, first, last, count }: &Series) -> Write {
     let component = controller.names().component;
     let namespace = if note.namespace.is_empty() { "default".into() } else { Arc::clone(&note.namespace) };
     let time = |at: &Timestamp| Timestamp::from_second(at.as_second()).unwrap_or(*at).to_string();
@@ -286,7 +288,7 @@ mod tests {
         assert!(budgets.admit(occurrence("api", "Flaps", 59)).is_some());
 
         let [combined] = <[Series; 1]>::try_from(budgets.end_period()).unwrap();
-        let event: serde_json::Value = serde_json::from_slice(&request(&combined).body).unwrap();
+        let event: serde_json::Value = serde_json::from_slice(&create_request(&combined).body).unwrap();
         assert_eq!(
             json!([event["count"], event["message"], event["firstTimestamp"], event["lastTimestamp"]]),
             json!([50, "at 59", "1970-01-01T00:00:10Z", "1970-01-01T00:00:59Z"])

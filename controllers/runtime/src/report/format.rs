@@ -49,7 +49,7 @@ impl Entry {
     pub fn new(name: &str, why: Option<&str>, address: Option<&str>, node: Option<&str>) -> Self {
         let word = |text: &str| match text {
             "" => "?".to_owned(),
-            text => text.replace(|character| !is_of_word(character), "?"),
+            text => text.replace(|character| !is_name_character(character), "?"),
         };
         Self {
             name: word(name),
@@ -68,7 +68,8 @@ impl Entry {
         let (rest, node) = split_suffix(rest, " on ");
         let (rest, address) = split_suffix(rest, " at ");
         let mut words = [Some(name), address, node].into_iter().flatten();
-        let is_valid = rest.is_empty() && words.all(|word| !word.is_empty() && word.chars().all(is_of_word));
+        let is_valid =
+            rest.is_empty() && words.all(|word| !word.is_empty() && word.chars().all(is_name_character));
         is_valid.then(|| Self::new(name, why, address, node))
     }
 }
@@ -82,7 +83,7 @@ impl fmt::Display for Entry {
     }
 }
 
-const fn is_of_word(character: char) -> bool {
+const fn is_name_character(character: char) -> bool {
     character.is_ascii_graphic() && !matches!(character, ',' | '(' | ')')
 }
 
@@ -100,11 +101,11 @@ pub fn print_entries(entries: &[&str], more: usize) -> String {
 /// Returns the entries of a list, and the number of entries that later lines name. Returns `None` if the list is malformed.
 #[must_use]
 pub fn parse_entries(text: &str) -> Option<(Vec<Entry>, usize)> {
-    let (named, more) = split_more(text);
+    let (named, more) = split_remaining_count(text);
     Some((named.split(SEPARATOR).map(Entry::parse).collect::<Option<_>>()?, more))
 }
 
-fn split_more(text: &str) -> (&str, usize) {
+fn split_remaining_count(text: &str) -> (&str, usize) {
     let split = text.strip_suffix(" more").and_then(|text| text.rsplit_once(" and "));
     split.and_then(|(named, more)| Some((named, more.parse().ok()?))).unwrap_or((text, 0))
 }
@@ -218,7 +219,7 @@ pub fn print_newest(before: u64, after: u64) -> String {
 #[must_use]
 pub fn parse_versions(text: &str) -> (u64, u64) {
     let number = |text: &str| text.parse::<u64>().unwrap_or(0);
-    let writes = split_more(text).0.split(SEPARATOR).filter_map(|write| write.split_once("->"));
+    let writes = split_remaining_count(text).0.split(SEPARATOR).filter_map(|write| write.split_once("->"));
     writes.fold((0, 0), |(before, after), (old, new)| (before.max(number(old)), after.max(number(new))))
 }
 

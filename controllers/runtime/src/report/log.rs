@@ -65,7 +65,7 @@ impl FailureLog {
         let report = self.failures.lock().failed(subject, &causes, Instant::now());
         report.ended.iter().for_each(log_end);
         for (failure, kind) in failures.iter().zip(report.lines) {
-            line(subject, failure, kind, again);
+            log_failure(subject, failure, kind, again);
         }
         report.needs_event
     }
@@ -128,7 +128,7 @@ macro_rules! log_about {
     }};
 }
 
-fn line<E: Display>(subject: &Origin, failure: &Failure<'_, E>, kind: Line, again: Option<Duration>) {
+fn log_failure<E: Display>(subject: &Origin, failure: &Failure<'_, E>, kind: Line, again: Option<Duration>) {
     let Failure { about, cause, why } = failure;
     let again = again.map(rounded).map(tracing::field::debug);
     let span = if let Line::Reminder(span) = kind { Some(span) } else { None };

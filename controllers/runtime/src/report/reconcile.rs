@@ -101,8 +101,8 @@ impl Reconcile<'_> {
 }
 
 fn objects(controller: ControllerId, written: &[Written]) -> String {
-    words::few(written.iter().map(|written| match subject_of(controller).1 {
-        Objects::OfSeveralKinds => format!("{}/{}", written.resource.plural(), written.name),
+    words::few(written.iter().map(|written| match log_wording(controller).1 {
+        ObjectsField::MixedKinds => format!("{}/{}", written.resource.plural(), written.name),
         _ => written.name.clone(),
     }))
 }
@@ -141,7 +141,7 @@ impl Report<'_> {
         let (controller, named) = (self.controller, Named::of_object(self.controller, self.object));
         let (objects, failed) = (objects(controller, self.written), (self.failed > 0).then_some(self.failed));
         let Times { gathering, queued, planning, writing } = self.times;
-        let (what, objects_are) = subject_of(controller);
+        let (what, objects_field) = log_wording(controller);
         let mut endpoint_lines = self.endpoints.lines();
         let [joined, left, unready, transitions] = endpoint_lines.next().unwrap_or_default();
         line_of!(
@@ -168,8 +168,8 @@ impl Report<'_> {
             why = self.delay.map(|delay| delay.cause.to_string()),
             writes = self.written.len(),
             failed,
-            slices = (objects_are == Objects::Slices).then_some(&*objects),
-            objects = (objects_are == Objects::OfSeveralKinds).then_some(&*objects),
+            slices = (objects_field == ObjectsField::Slices).then_some(&*objects),
+            objects = (objects_field == ObjectsField::MixedKinds).then_some(&*objects),
             versions = words::few(self.written.iter().map(words::versions)),
             gathering = (!gathering.is_zero()).then_some(tracing::field::debug(words::short(gathering))),
             queued = ?words::short(queued),
@@ -200,31 +200,31 @@ impl Report<'_> {
 
 /// The log field that names the written objects.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Objects {
+enum ObjectsField {
     Slices,
-    OfSeveralKinds,
+    MixedKinds,
     /// There is no such field, because the object has the name of the key.
     Key,
 }
 
 /// How a controller's log line describes its writes.
-const fn subject_of(controller: ControllerId) -> (&'static str, Objects) {
+const fn log_wording(controller: ControllerId) -> (&'static str, ObjectsField) {
     let controller = match controller {
         ControllerId::Original(controller) => controller,
-        ControllerId::LoadBalancer => return ("load balancer status", Objects::Key),
-        ControllerId::Announcer => return ("announcement status", Objects::Key),
-        ControllerId::LoadBalancerPool => return ("load balancer pool", Objects::Key),
-        ControllerId::EndpointHealth => return ("endpoint health", Objects::Slices),
+        ControllerId::LoadBalancer => return ("load balancer status", ObjectsField::Key),
+        ControllerId::Announcer => return ("announcement status", ObjectsField::Key),
+        ControllerId::LoadBalancerPool => return ("load balancer pool", ObjectsField::Key),
+        ControllerId::EndpointHealth => return ("endpoint health", ObjectsField::Slices),
     };
     match controller {
-        Controller::Slices | Controller::Mirrors => ("slices", Objects::Slices),
-        Controller::Endpoints => ("endpoints", Objects::Key),
-        Controller::Cidrs => ("service CIDR", Objects::Key),
-        Controller::Allocation => ("addresses and ports", Objects::OfSeveralKinds),
-        Controller::Addresses => ("IP addresses", Objects::OfSeveralKinds),
-        Controller::NodePorts => ("node ports", Objects::OfSeveralKinds),
-        Controller::PortRanges => ("node port range", Objects::Key),
-        Controller::Pools => ("service pool", Objects::Key),
+        Controller::Slices | Controller::Mirrors => ("slices", ObjectsField::Slices),
+        Controller::Endpoints => ("endpoints", ObjectsField::Key),
+        Controller::Cidrs => ("service CIDR", ObjectsField::Key),
+        Controller::Allocation => ("addresses and ports", ObjectsField::MixedKinds),
+        Controller::Addresses => ("IP addresses", ObjectsField::MixedKinds),
+        Controller::NodePorts => ("node ports", ObjectsField::MixedKinds),
+        Controller::PortRanges => ("node port range", ObjectsField::Key),
+        Controller::Pools => ("service pool", ObjectsField::Key),
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) fn versions(written: &Written) -> String {
 #[must_use]
 pub(crate) fn of_slices(planned: &Planned, written: &[Written], max: usize) -> String {
     let endpoints = endpoint_changes(planned);
-    let slices = slices(written);
+    let slices = slice_writes(written);
     let fills: Vec<&Written> = written.iter().filter(|written| written.endpoints.is_some()).collect();
     let fills = few(fills.iter().map(|written| format!("{}/{max}", written.endpoints.unwrap_or_default())));
     let parts = [endpoints, if fills.is_empty() { slices } else { format!("{slices}, {fills} full") }];
@@ -67,15 +67,15 @@ fn endpoint_changes(planned: &Planned) -> String {
 }
 
 /// Describes the writes of slices, as in `1 slice updated, 2 created`.
-fn slices(written: &[Written]) -> String {
+fn slice_writes(written: &[Written]) -> String {
     let verbs = [Verb::Update, Verb::Create, Verb::Delete];
     let counted = verbs.map(|verb| (written.iter().filter(|written| written.verb == verb).count(), verb));
     let parts = counted.into_iter().filter(|(count, _)| *count > 0).enumerate();
     let parts: Vec<String> = parts
         .map(|(position, (count, verb))| match (position, count) {
-            (0, 1) => format!("1 slice {}", past(verb)),
-            (0, count) => format!("{count} slices {}", past(verb)),
-            (_, count) => format!("{count} {}", past(verb)),
+            (0, 1) => format!("1 slice {}", past_tense(verb)),
+            (0, count) => format!("{count} slices {}", past_tense(verb)),
+            (_, count) => format!("{count} {}", past_tense(verb)),
         })
         .collect();
     parts.join(", ")
@@ -84,7 +84,7 @@ fn slices(written: &[Written]) -> String {
 /// Describes the write of an `Endpoints` object, as in `updated: 3 addresses, 1 not ready`.
 #[must_use]
 pub(super) fn of_addresses(written: &[Written], ready: usize, not_ready: usize) -> String {
-    let verb = written.first().map_or("not written", |written| past(written.verb));
+    let verb = written.first().map_or("not written", |written| past_tense(written.verb));
     if written.first().is_some_and(|written| written.verb == Verb::Delete) {
         return verb.to_owned();
     }
@@ -97,7 +97,7 @@ pub(super) fn of_addresses(written: &[Written], ready: usize, not_ready: usize) 
 }
 
 /// The past tense of a verb.
-const fn past(verb: Verb) -> &'static str {
+const fn past_tense(verb: Verb) -> &'static str {
     match verb {
         Verb::Create => "created",
         Verb::Update => "updated",

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use service_controllers::differences::Named;
-use shadow::Found;
+use shadow::ReportedWrite;
 
 /// Cases in which upstream leaves an object alone until its next restart. A newly started controller finds that object immediately.
 const FOUND_AT_STARTUP: [(&str, &str); 2] = [
@@ -51,7 +51,7 @@ async fn only_known_differences_from_upstream_are_found() {
             }
         };
         compared += states;
-        for Found { step, write, named } in found {
+        for ReportedWrite { step, write, named } in found {
             match named {
                 Named::Known(row) => *rows.entry(row).or_default() += 1,
                 _ if FOUND_AT_STARTUP.iter().any(|(case, _)| *case == name) => {}
@@ -60,7 +60,7 @@ async fn only_known_differences_from_upstream_are_found() {
         }
     }
     println!("{compared} states; differences by row: {rows:#?}");
-    let better: Vec<&str> = rows.keys().copied().collect();
-    assert!(better.len() >= 9, "rows that no case shows any more: {better:?}");
+    let observed_rows: Vec<&str> = rows.keys().copied().collect();
+    assert!(observed_rows.len() >= 9, "rows that no case shows any more: {observed_rows:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -20,25 +20,27 @@ use super::store::{Store, split};
 pub(crate) type Bindings = BTreeMap<String, Value>;
 
 /// Replaces each `${key}` in the text with the value that is bound to the key.
-pub(crate) fn fill_text(text: &str, bound: &Bindings) -> Value {
+pub(crate) fn substitute_text(text: &str, bindings: &Bindings) -> Value {
     if let Some(key) = text.strip_prefix("${").and_then(|t| t.strip_suffix('}'))
-        && let Some(value) = bound.get(key)
+        && let Some(value) = bindings.get(key)
     {
         return value.clone();
     }
     let mut out = text.to_owned();
-    for (key, value) in bound {
+    for (key, value) in bindings {
         let shown = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         out = out.replace(&format!("${{{key}}}"), &shown);
     }
     json!(out)
 }
 
-pub(crate) fn fill(value: &Value, bound: &Bindings) -> Value {
+pub(crate) fn substitute(value: &Value, bindings: &Bindings) -> Value {
     match value {
-        Value::String(text) => fill_text(text, bound),
-        Value::Array(list) => list.iter().map(|v| fill(v, bound)).collect(),
-        Value::Object(map) => Value::Object(map.iter().map(|(k, v)| (k.clone(), fill(v, bound))).collect()),
+        Value::String(text) => substitute_text(text, bindings),
+        Value::Array(list) => list.iter().map(|v| substitute(v, bindings)).collect(),
+        Value::Object(map) => {
+            Value::Object(map.iter().map(|(k, v)| (k.clone(), substitute(v, bindings))).collect())
+        }
         other => other.clone(),
     }
 }
@@ -47,7 +49,7 @@ pub(crate) struct Replay {
     pub(crate) store: Store,
     pub(crate) enabled: Vec<Controller>,
     arguments: Value,
-    pub(crate) bound: Bindings,
+    pub(crate) bindings: Bindings,
     /// How many names and UIDs were generated.
     pub(crate) generated: u32,
 }
@@ -64,7 +66,7 @@ impl Replay {
             store,
             enabled,
             arguments: case["controllerArgs"].clone(),
-            bound: Bindings::new(),
+            bindings: Bindings::new(),
             generated: 0,
         }
     }
@@ -113,17 +115,17 @@ impl Replay {
         };
         let (from, to) = (range[0].as_u64().unwrap(), range[1].as_u64().unwrap());
         for i in from..=to {
-            self.bound.insert(key.clone(), json!(i));
-            self.bound.insert(format!("{key}.hi"), json!(i / 250));
-            self.bound.insert(format!("{key}.lo"), json!(i % 250 + 1));
+            self.bindings.insert(key.clone(), json!(i));
+            self.bindings.insert(format!("{key}.hi"), json!(i / 250));
+            self.bindings.insert(format!("{key}.lo"), json!(i % 250 + 1));
             self.request(step)?;
         }
         Ok(())
     }
 
     fn request(&mut self, step: &Value) -> Result<(), String> {
-        let path = fill(&step["path"], &self.bound);
-        let body = fill(&step["body"], &self.bound);
+        let path = substitute(&step["path"], &self.bindings);
+        let body = substitute(&step["body"], &self.bindings);
         let (plural, namespace, name, sub, query) = split(path.as_str().unwrap());
         let (code, response) = match step["method"].as_str().unwrap() {
             "POST" if sub == "binding" => {
@@ -145,7 +147,7 @@ impl Replay {
         }
         for (name, field) in step["bind"].as_object().into_iter().flatten() {
             let pointer = format!("/{}", field.as_str().unwrap().replace('.', "/"));
-            self.bound.insert(name.clone(), response.pointer(&pointer).cloned().unwrap_or_default());
+            self.bindings.insert(name.clone(), response.pointer(&pointer).cloned().unwrap_or_default());
         }
         Ok(())
     }

@@ -8,26 +8,26 @@ use service_controllers::controller::Controller;
 use service_controllers::differences::{Around, Difference, Named, name};
 use service_controllers::shadow::Withheld;
 
-use super::replay::{Bindings, Replay, fill_text};
+use super::replay::{Bindings, Replay, substitute_text};
 use super::store::{Store, split};
 
 /// A write that shadow mode reports.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct ReportedWrite {
     pub(crate) step: usize,
     pub(crate) write: String,
     pub(crate) named: Named,
 }
 
 /// Returns the number of states that were compared, and the differences in them.
-pub(crate) async fn compare(case: &Value) -> Result<(usize, Vec<Found>), String> {
+pub(crate) async fn compare(case: &Value) -> Result<(usize, Vec<ReportedWrite>), String> {
     let mut replay = Replay::of(case);
     let (mut states, mut found) = (0, Vec::new());
-    let mut works =
+    let mut controllers_run =
         case["steps"].as_array().unwrap().iter().find_map(|s| s["controllers"].as_str()) != Some("start");
     for (i, step) in case["steps"].as_array().unwrap().iter().enumerate() {
         if let Some(word) = step["controllers"].as_str() {
-            works = word == "start";
+            controllers_run = word == "start";
             continue;
         }
         if step["settle"] != true {
@@ -43,22 +43,22 @@ pub(crate) async fn compare(case: &Value) -> Result<(usize, Vec<Found>), String>
             return Ok((states, found));
         }
         for list in &lists {
-            as_recorded(&mut replay, list);
+            restore_recorded(&mut replay, list);
         }
-        if !works || lists.is_empty() || !covers(&replay, &lists) {
+        if !controllers_run || lists.is_empty() || !covers_all_controllers(&replay, &lists) {
             continue;
         }
         states += 1;
         for write in replay.withheld().await {
-            let named = named(&replay, &write);
-            found.push(Found { step: i, write: format!("{write:?}"), named });
+            let named = documented_difference(&replay, &write);
+            found.push(ReportedWrite { step: i, write: format!("{write:?}"), named });
         }
     }
     Ok((states, found))
 }
 
 /// Whether the recorded lists include the objects of every controller.
-fn covers(replay: &Replay, lists: &[Value]) -> bool {
+fn covers_all_controllers(replay: &Replay, lists: &[Value]) -> bool {
     let listed = |plural: &str| lists.iter().any(|list| split(list["path"].as_str().unwrap()).0 == plural);
     replay.enabled.iter().all(|controller| match controller {
         Controller::Endpoints => listed("endpoints"),
@@ -83,13 +83,13 @@ fn record_field_manager(replay: &mut Replay, step: &Value) {
 }
 
 /// Replaces the stored objects with the recorded ones.
-fn as_recorded(replay: &mut Replay, list: &Value) {
+fn restore_recorded(replay: &mut Replay, list: &Value) {
     let (plural, namespace, ..) = split(list["path"].as_str().unwrap());
     let mut generated = BTreeMap::new();
     for item in list["items"].as_array().unwrap() {
         let mut item = item.clone();
-        identify(&mut item, &replay.store);
-        let mut object = instance(&item, &mut replay.bound, &mut replay.generated);
+        resolve_uids(&mut item, &replay.store);
+        let mut object = instantiate(&item, &mut replay.bindings, &mut replay.generated);
         let name = object["metadata"]["name"].as_str().unwrap().to_owned();
         let known = replay.store.get(&plural, &namespace, &name);
         for field in ["uid", "creationTimestamp", "managedFields"] {
@@ -103,7 +103,7 @@ fn as_recorded(replay: &mut Replay, list: &Value) {
 }
 
 /// Replaces each placeholder for a UID in the recording with the referenced object's UID.
-fn identify(value: &mut Value, store: &Store) {
+fn resolve_uids(value: &mut Value, store: &Store) {
     if let (Some("$uid"), Some(kind), Some(name)) =
         (value["uid"].as_str(), value["kind"].as_str(), value["name"].as_str())
         && let Some(uid) = uid_of(store, kind, name)
@@ -111,8 +111,8 @@ fn identify(value: &mut Value, store: &Store) {
         value["uid"] = uid;
     }
     match value {
-        Value::Array(list) => list.iter_mut().for_each(|value| identify(value, store)),
-        Value::Object(map) => map.values_mut().for_each(|value| identify(value, store)),
+        Value::Array(list) => list.iter_mut().for_each(|value| resolve_uids(value, store)),
+        Value::Object(map) => map.values_mut().for_each(|value| resolve_uids(value, store)),
         _ => {}
     }
 }
@@ -134,12 +134,12 @@ fn uid_of(store: &Store, kind: &str, name: &str) -> Option<Value> {
 }
 
 /// Builds a concrete object from a recorded one, by filling in its placeholders.
-fn instance(expected: &Value, bound: &mut Bindings, generated: &mut u32) -> Value {
+fn instantiate(expected: &Value, bindings: &mut Bindings, generated: &mut u32) -> Value {
     match expected {
         Value::String(text) if text.starts_with('$') && !text.starts_with("${") => {
             let (what, key) =
                 text.rsplit_once('#').map_or((text.as_str(), None), |(what, key)| (what, Some(key)));
-            if let Some(value) = key.and_then(|key| bound.get(key)) {
+            if let Some(value) = key.and_then(|key| bindings.get(key)) {
                 return value.clone();
             }
             *generated += 1;
@@ -150,29 +150,31 @@ fn instance(expected: &Value, bound: &mut Bindings, generated: &mut u32) -> Valu
                 None => json!(generated.to_string()),
             };
             if let Some(key) = key {
-                bound.insert(key.to_owned(), value.clone());
+                bindings.insert(key.to_owned(), value.clone());
             }
             value
         }
-        Value::String(text) => fill_text(text, bound),
-        Value::Array(list) => list.iter().map(|value| instance(value, bound, generated)).collect(),
+        Value::String(text) => substitute_text(text, bindings),
+        Value::Array(list) => list.iter().map(|value| instantiate(value, bindings, generated)).collect(),
         Value::Object(map) => {
-            map.iter().map(|(key, value)| (key.clone(), instance(value, bound, generated))).collect()
+            map.iter().map(|(key, value)| (key.clone(), instantiate(value, bindings, generated))).collect()
         }
         other => other.clone(),
     }
 }
 
 /// Returns the row of `docs/differences.md` that explains a write.
-fn named(replay: &Replay, write: &Withheld) -> Named {
-    let (plural, namespace, name_of, ..) = split(&write.path);
+fn documented_difference(replay: &Replay, write: &Withheld) -> Named {
+    let (plural, namespace, object_name, ..) = split(&write.path);
     let method = write.method.as_str();
-    let live = replay.store.get(&plural, &namespace, &name_of).cloned();
-    let mut around = Around::new();
+    let live = replay.store.get(&plural, &namespace, &object_name).cloned();
+    let mut related_objects = Around::new();
     loop {
         let difference = Difference { method, path: &write.path, body: &write.body, live: live.as_ref() };
-        let Named::Read(path) = name(&difference, &around) else { return name(&difference, &around) };
+        let Named::Read(path) = name(&difference, &related_objects) else {
+            return name(&difference, &related_objects);
+        };
         let found = replay.store.read(&path);
-        around.insert(path, found);
+        related_objects.insert(path, found);
     }
 }

@@ -90,7 +90,7 @@ impl Store {
         if conflict {
             return (422, Value::Null);
         }
-        self.default(plural, &mut object);
+        self.apply_defaults(plural, &mut object);
         if plural == "pods" {
             object["status"] = json!({"phase": "Pending"});
         }
@@ -130,23 +130,23 @@ impl Store {
         if !namespace.is_empty() {
             new["metadata"]["namespace"] = json!(namespace);
         }
-        self.default(plural, &mut new);
+        self.apply_defaults(plural, &mut new);
         if new == old {
             return (200, old);
         }
-        let core = |o: &Value| {
+        let generation_fields = |o: &Value| {
             let mut o = o.clone();
             let labels = o["metadata"]["labels"].clone();
             o["metadata"] = json!({"labels": labels});
             o
         };
-        if core(&new) != core(&old) {
+        if generation_fields(&new) != generation_fields(&old) {
             new["metadata"]["generation"] = json!(old["metadata"]["generation"].as_i64().unwrap_or(1) + 1);
         }
         new["metadata"]["resourceVersion"] = json!(self.next_version());
-        let held = new["metadata"]["finalizers"].as_array().is_some_and(|f| !f.is_empty());
+        let has_finalizers = new["metadata"]["finalizers"].as_array().is_some_and(|f| !f.is_empty());
         if new["metadata"]["deletionTimestamp"].is_string()
-            && !held
+            && !has_finalizers
             && new["metadata"]["deletionGracePeriodSeconds"] == 0
         {
             self.objects.remove(&(plural.to_owned(), namespace.to_owned(), name.to_owned()));
@@ -161,9 +161,9 @@ impl Store {
         let graceful = plural == "pods"
             && object["spec"]["nodeName"].is_string()
             && !query.contains("gracePeriodSeconds=0");
-        let held = object["metadata"]["finalizers"].as_array().is_some_and(|f| !f.is_empty());
+        let has_finalizers = object["metadata"]["finalizers"].as_array().is_some_and(|f| !f.is_empty());
         object["metadata"]["resourceVersion"] = json!(self.next_version());
-        if graceful || held {
+        if graceful || has_finalizers {
             object["metadata"]["deletionTimestamp"] = json!("2030-01-01T01:00:00Z");
             object["metadata"]["deletionGracePeriodSeconds"] = json!(if graceful { 30 } else { 0 });
             self.put(plural, namespace, name, object);
@@ -188,7 +188,7 @@ impl Store {
         let mut new = old.clone();
         match kind {
             "application/json-patch+json" => remove_paths(&mut new, body),
-            "application/strategic-merge-patch+json" => strategic(&mut new, body),
+            "application/strategic-merge-patch+json" => strategic_merge(&mut new, body),
             _ => merge(&mut new, body),
         }
         if plural == "pods" && body["status"]["podIP"].is_string() && !body["status"]["podIPs"].is_array() {
@@ -202,8 +202,8 @@ impl Store {
 
     /// Replaces all objects of a kind in a namespace. An existing object named `kubernetes` is not removed.
     pub(crate) fn set_all(&mut self, plural: &str, namespace: &str, objects: BTreeMap<String, Value>) {
-        let stays = |(kind, of, name): &(String, String, String)| {
-            kind != plural || of != namespace || name == "kubernetes"
+        let stays = |(kind, object_namespace, name): &(String, String, String)| {
+            kind != plural || object_namespace != namespace || name == "kubernetes"
         };
         self.objects.retain(|key, _| stays(key));
         for (name, mut object) in objects {
@@ -212,25 +212,25 @@ impl Store {
         }
     }
 
-    fn default(&self, plural: &str, object: &mut Value) {
+    fn apply_defaults(&self, plural: &str, object: &mut Value) {
         match plural {
             "services" => self.default_service(object),
             "endpointslices" => {
                 for port in object["ports"].as_array_mut().into_iter().flatten() {
-                    default(port, "name", json!(""));
-                    default(port, "protocol", json!("TCP"));
+                    set_default(port, "name", json!(""));
+                    set_default(port, "protocol", json!("TCP"));
                 }
                 for endpoint in object["endpoints"].as_array_mut().into_iter().flatten() {
-                    default(endpoint, "conditions", json!({}));
+                    set_default(endpoint, "conditions", json!({}));
                 }
                 for key in ["ports", "endpoints"] {
-                    default(object, key, json!([]));
+                    set_default(object, key, json!([]));
                 }
             }
             "endpoints" => {
                 for subset in object["subsets"].as_array_mut().into_iter().flatten() {
                     for port in subset["ports"].as_array_mut().into_iter().flatten() {
-                        default(port, "protocol", json!("TCP"));
+                        set_default(port, "protocol", json!("TCP"));
                     }
                 }
                 if object["subsets"].as_array().is_some_and(Vec::is_empty) {
@@ -270,9 +270,9 @@ impl Store {
             spec.insert("ipFamilies".into(), families);
         }
         for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
-            default(port, "protocol", json!("TCP"));
+            set_default(port, "protocol", json!("TCP"));
             let number = port["port"].clone();
-            default(port, "targetPort", number);
+            set_default(port, "targetPort", number);
         }
     }
 }
@@ -285,7 +285,7 @@ fn adjust_families(new: &mut Value, body: &Value) {
     }
 }
 
-fn default(object: &mut Value, key: &str, value: Value) {
+fn set_default(object: &mut Value, key: &str, value: Value) {
     let object = object.as_object_mut().unwrap();
     if object.get(key).is_none_or(Value::is_null) {
         object.insert(key.to_owned(), value);
@@ -311,7 +311,7 @@ pub(crate) fn merge(target: &mut Value, patch: &Value) {
 }
 
 /// Applies a merge patch, except that conditions are merged by type.
-fn strategic(target: &mut Value, patch: &Value) {
+fn strategic_merge(target: &mut Value, patch: &Value) {
     let mut patch = patch.clone();
     if let Some(wanted) = patch["status"]["conditions"].as_array().cloned() {
         let mut conditions = target["status"]["conditions"].as_array().cloned().unwrap_or_default();

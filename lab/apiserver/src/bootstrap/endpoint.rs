@@ -17,12 +17,13 @@ use crate::registry::strategy::Context;
 pub(super) fn publish(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
-    at: SocketAddr,
+    address: SocketAddr,
     mode: SyncMode,
 ) -> Result<(), ApiError> {
-    for (group, resource, wanted) in
-        [("", "endpoints", endpoints(ctx, at)), ("discovery.k8s.io", "endpointslices", slice(ctx, at))]
-    {
+    for (group, resource, wanted) in [
+        ("", "endpoints", endpoints(ctx, address)),
+        ("discovery.k8s.io", "endpointslices", slice(ctx, address)),
+    ] {
         let Some(id) = ctx.registry.id(group, resource) else { continue };
         let stored = tx.get(id, "default", "kubernetes").and_then(|stored| stored.parse().ok());
         let Some(stored): Option<Value> = stored else {
@@ -36,8 +37,8 @@ pub(super) fn publish(
             // The address type of a slice is immutable.
             tx.delete(id, "default", "kubernetes", stored).map_err(ApiError::from)?;
             put(tx, ctx, id, None, wanted)?;
-        } else if let Some(right) = corrected(&stored, &wanted) {
-            put(tx, ctx, id, Some(&stored), right)?;
+        } else if let Some(repaired) = corrected(&stored, &wanted) {
+            put(tx, ctx, id, Some(&stored), repaired)?;
         }
     }
     Ok(())
@@ -45,49 +46,49 @@ pub(super) fn publish(
 
 /// Returns a repaired copy of the stored object, or `None` if it is already correct.
 fn corrected(stored: &Value, wanted: &Value) -> Option<Value> {
-    let mut right = stored.clone();
+    let mut repaired = stored.clone();
     for field in ["subsets", "endpoints", "ports"] {
         if let Some(value) = wanted.get(field) {
-            right[field] = value.clone();
+            repaired[field] = value.clone();
         }
     }
     let labels = wanted.pointer("/metadata/labels").and_then(Value::as_object);
     for (label, value) in labels.into_iter().flatten() {
-        right["metadata"]["labels"][label] = value.clone();
+        repaired["metadata"]["labels"][label] = value.clone();
     }
-    if right == *stored {
+    if repaired == *stored {
         return None;
     }
-    let edited = ["endpoints", "ports"].iter().any(|field| right.get(*field) != stored.get(*field));
+    let edited = ["endpoints", "ports"].iter().any(|field| repaired.get(*field) != stored.get(*field));
     if let Some(generation) = stored.pointer("/metadata/generation").and_then(Value::as_i64)
         && edited
     {
-        right["metadata"]["generation"] = json!(generation + 1);
+        repaired["metadata"]["generation"] = json!(generation + 1);
     }
-    Some(right)
+    Some(repaired)
 }
 
-fn endpoints(ctx: &Context<'_>, at: SocketAddr) -> Value {
+fn endpoints(ctx: &Context<'_>, address: SocketAddr) -> Value {
     let mut metadata = new_metadata("kubernetes", "default", ctx.now);
     metadata["labels"] = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
     json!({
         "apiVersion": "v1", "kind": "Endpoints", "metadata": metadata,
-        "subsets": [{"addresses": [{"ip": at.ip()}], "ports": ports(at)}],
+        "subsets": [{"addresses": [{"ip": address.ip()}], "ports": ports(address)}],
     })
 }
 
-fn slice(ctx: &Context<'_>, at: SocketAddr) -> Value {
+fn slice(ctx: &Context<'_>, address: SocketAddr) -> Value {
     let mut metadata = new_metadata("kubernetes", "default", ctx.now);
     metadata["labels"] = json!({"kubernetes.io/service-name": "kubernetes"});
     metadata["generation"] = json!(1);
     json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": metadata,
-        "addressType": if at.is_ipv4() { "IPv4" } else { "IPv6" },
-        "endpoints": [{"addresses": [at.ip()], "conditions": {"ready": true}}],
-        "ports": ports(at),
+        "addressType": if address.is_ipv4() { "IPv4" } else { "IPv6" },
+        "endpoints": [{"addresses": [address.ip()], "conditions": {"ready": true}}],
+        "ports": ports(address),
     })
 }
 
-fn ports(at: SocketAddr) -> Value {
-    json!([{"name": "https", "port": at.port(), "protocol": "TCP"}])
+fn ports(address: SocketAddr) -> Value {
+    json!([{"name": "https", "port": address.port(), "protocol": "TCP"}])
 }

@@ -253,7 +253,7 @@ fn namespace(tx: &mut Tx<'_>, ctx: &Context<'_>, name: &str) -> Result<(), ApiEr
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": new_metadata(name, "", ctx.now)});
     let rules = kinds::namespace::Namespace;
     rules.default(&mut object);
-    track(ctx, id, None, &mut object, None);
+    track_managed_fields(ctx, id, None, &mut object, None);
     rules.prepare_create(&mut object);
     tx.put(id, object).map_err(ApiError::from)?;
     Ok(())
@@ -273,16 +273,16 @@ fn default_service(
     let rules = kinds::service::Service;
     if let Some(stored) = tx.get(id, "default", "kubernetes").cloned() {
         let old: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
-        let is_right = old.pointer("/spec/ports") == Some(&ports)
+        let is_up_to_date = old.pointer("/spec/ports") == Some(&ports)
             && old.pointer("/spec/type") == Some(&json!("ClusterIP"));
-        if mode != SyncMode::Start || is_right {
+        if mode != SyncMode::Start || is_up_to_date {
             return Ok(());
         }
         let mut object = old.clone();
         object["spec"]["type"] = json!("ClusterIP");
         object["spec"]["ports"] = ports;
         rules.default(&mut object);
-        track(ctx, id, Some(&old), &mut object, None);
+        track_managed_fields(ctx, id, Some(&old), &mut object, None);
         rules.allocate_update(&mut object, &old, Subresource::None, tx, ctx)?;
         tx.put(id, object).map_err(ApiError::from)?;
         return Ok(());
@@ -298,7 +298,7 @@ fn default_service(
         },
     });
     rules.default(&mut object);
-    track(ctx, id, None, &mut object, None);
+    track_managed_fields(ctx, id, None, &mut object, None);
     rules.allocate_create(&mut object, Subresource::None, tx, ctx)?;
     tx.put(id, object).map_err(ApiError::from)?;
     Ok(())
@@ -313,7 +313,13 @@ fn first_address(range: IpNet) -> IpAddr {
 }
 
 /// Records in `managedFields` which fields this server sets.
-fn track(ctx: &Context<'_>, id: ResourceId, old: Option<&Value>, new: &mut Value, subresource: Option<&str>) {
+fn track_managed_fields(
+    ctx: &Context<'_>,
+    id: ResourceId,
+    old: Option<&Value>,
+    new: &mut Value,
+    subresource: Option<&str>,
+) {
     let context = UpdateContext { manager: MANAGER, subresource, now: ctx.now };
     track_update(ctx.registry.schema(id), old, new, &context);
 }
@@ -326,7 +332,7 @@ fn put(
     old: Option<&Value>,
     mut object: Value,
 ) -> Result<(), ApiError> {
-    track(ctx, id, old, &mut object, None);
+    track_managed_fields(ctx, id, old, &mut object, None);
     tx.put(id, object).map_err(ApiError::from)?;
     Ok(())
 }

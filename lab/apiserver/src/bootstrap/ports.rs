@@ -20,8 +20,8 @@ pub(super) fn publish(
     let (first, last) = (settings.node_ports.first(), settings.node_ports.last());
     if let Some(stored) = tx.get(id, "", DEFAULT_RANGE) {
         let object: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
-        let of = |field: &str| object.pointer(field).and_then(Value::as_u64).unwrap_or_default();
-        let (from, to) = (of("/spec/firstPort"), of("/spec/lastPort"));
+        let port_at = |field: &str| object.pointer(field).and_then(Value::as_u64).unwrap_or_default();
+        let (from, to) = (port_at("/spec/firstPort"), port_at("/spec/lastPort"));
         let differs = (from, to) != (u64::from(first), u64::from(last));
         let flag = settings.node_ports.to_string();
         let notice = differs.then(|| Notice::PortsDiffer { stored: format!("{from}-{to}"), flag });

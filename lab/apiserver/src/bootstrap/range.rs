@@ -3,7 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::{DEFAULT_CIDR, NETWORKING, Notice, RangeOrigin, Settings, new_metadata, put, time, track};
+use super::{
+    DEFAULT_CIDR, NETWORKING, Notice, RangeOrigin, Settings, new_metadata, put, time, track_managed_fields,
+};
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::ledger_index::CONSISTENT;
@@ -26,10 +28,10 @@ pub(super) fn publish(
             "metadata": new_metadata(DEFAULT_CIDR, "", ctx.now),
             "spec": {"cidrs": wanted},
         });
-        track(ctx, id, None, &mut object, None);
+        track_managed_fields(ctx, id, None, &mut object, None);
         let created = object.clone();
         object["status"] = json!({"conditions": [ready(ctx)]});
-        track(ctx, id, Some(&created), &mut object, Some("status"));
+        track_managed_fields(ctx, id, Some(&created), &mut object, Some("status"));
         tx.put(id, object).map_err(ApiError::from)?;
         return Ok(None);
     };
@@ -40,25 +42,25 @@ pub(super) fn publish(
     // The flag can make a cluster dual-stack. The stored ranges never change in any other way.
     if wanted.len() == 2 && ranges.len() == 1 && wanted[0] == ranges[0] {
         object["spec"]["cidrs"] = json!(wanted);
-        track(ctx, id, Some(&before), &mut object, None);
+        track_managed_fields(ctx, id, Some(&before), &mut object, None);
     }
-    let differs =
-        (object["spec"]["cidrs"] != json!(wanted)).then(|| difference(&ranges, &wanted, settings.origin));
+    let mismatch = (object["spec"]["cidrs"] != json!(wanted))
+        .then(|| mismatch_message(&ranges, &wanted, settings.origin));
     if object.pointer("/metadata/deletionTimestamp").is_none() {
         let spec = object.clone();
-        set_conditions(&mut object, differs.as_deref(), ctx);
-        track(ctx, id, Some(&spec), &mut object, Some("status"));
+        set_conditions(&mut object, mismatch.as_deref(), ctx);
+        track_managed_fields(ctx, id, Some(&spec), &mut object, Some("status"));
     }
     if object != before {
         tx.put(id, object).map_err(ApiError::from)?;
     }
-    let Some(message) = differs else { return Ok(None) };
+    let Some(message) = mismatch else { return Ok(None) };
     emit_event(tx, ctx, &before, &message)?;
     Ok(Some(Notice::RangeDiffers(message)))
 }
 
 /// Returns the message that describes how the ranges differ.
-fn difference(stored: &[String], wanted: &[String], origin: RangeOrigin) -> String {
+fn mismatch_message(stored: &[String], wanted: &[String], origin: RangeOrigin) -> String {
     let other = match origin {
         RangeOrigin::Flag => format!("--service-cluster-ip-range {}", wanted.join(",")),
         RangeOrigin::Default => {
@@ -73,20 +75,20 @@ fn difference(stored: &[String], wanted: &[String], origin: RangeOrigin) -> Stri
 }
 
 /// Sets `Ready` if there are no conditions yet and the ranges match, and sets `Consistent=False` if the ranges differ.
-fn set_conditions(object: &mut Value, differs: Option<&str>, ctx: &Context<'_>) {
+fn set_conditions(object: &mut Value, mismatch: Option<&str>, ctx: &Context<'_>) {
     let conditions = object.pointer("/status/conditions").and_then(Value::as_array);
-    if conditions.is_none_or(Vec::is_empty) && differs.is_none() {
+    if conditions.is_none_or(Vec::is_empty) && mismatch.is_none() {
         object["status"]["conditions"] = json!([ready(ctx)]);
     }
-    set_consistent(object, REASON, differs, ctx);
+    set_consistent(object, REASON, mismatch, ctx);
 }
 
-/// Sets `Consistent=False` with the message `differs`, or removes the condition if `differs` is `None`.
-pub(super) fn set_consistent(object: &mut Value, reason: &str, differs: Option<&str>, ctx: &Context<'_>) {
+/// Sets `Consistent=False` with the message `mismatch`, or removes the condition if `mismatch` is `None`.
+pub(super) fn set_consistent(object: &mut Value, reason: &str, mismatch: Option<&str>, ctx: &Context<'_>) {
     let stored = object.pointer("/status/conditions").and_then(Value::as_array).cloned();
     let mut conditions = stored.clone().unwrap_or_default();
     let at = conditions.iter().position(|condition| condition["type"] == CONSISTENT);
-    match (differs, at) {
+    match (mismatch, at) {
         (None, Some(at)) => {
             conditions.remove(at);
         }
@@ -115,10 +117,10 @@ fn emit_event(tx: &mut Tx<'_>, ctx: &Context<'_>, range: &Value, message: &str) 
     let now = time(ctx.now);
     if let Some(before) = tx.get(events, "default", &name).and_then(|stored| stored.parse().ok()) {
         if before["message"] != message {
-            let mut known = before.clone();
-            known["count"] = json!(known["count"].as_i64().unwrap_or_default() + 1);
-            (known["message"], known["lastTimestamp"]) = (json!(message), json!(now));
-            put(tx, ctx, events, Some(&before), known)?;
+            let mut updated = before.clone();
+            updated["count"] = json!(updated["count"].as_i64().unwrap_or_default() + 1);
+            (updated["message"], updated["lastTimestamp"]) = (json!(message), json!(now));
+            put(tx, ctx, events, Some(&before), updated)?;
         }
         return Ok(());
     }

@@ -32,8 +32,8 @@ fn the_default_service_has_the_first_address(#[case] ranges: &[&str], #[case] ad
     let service = lab.get("", "services", "default", "kubernetes").unwrap();
     assert_eq!(service["spec"]["clusterIPs"], json!([address]));
     assert_eq!(service["spec"]["ports"][0]["targetPort"], json!(6443));
-    let held = lab.get(NETWORKING, "ipaddresses", "", address).unwrap();
-    assert_eq!(held["spec"]["parentRef"]["name"], json!("kubernetes"));
+    let ip_address = lab.get(NETWORKING, "ipaddresses", "", address).unwrap();
+    assert_eq!(ip_address["spec"]["parentRef"]["name"], json!("kubernetes"));
     let range = lab.get(NETWORKING, "servicecidrs", "", "kubernetes").unwrap();
     assert_eq!(range["spec"]["cidrs"], json!(ranges));
     assert_eq!(range["metadata"].get("finalizers"), None);
@@ -174,7 +174,7 @@ fn labels_added_to_system_objects_are_kept() {
 #[test]
 fn edited_endpoints_are_repaired() {
     let (lab, _) = lab(&["10.96.0.0/12"]);
-    let right = endpoints_of(&lab);
+    let expected_endpoints = endpoints_of(&lab);
     edit(&lab, ENDPOINTS, |object| {
         object["subsets"] =
             json!([{"notReadyAddresses": [{"ip": "192.0.2.3"}], "ports": [{"name": "https", "port": 1}]}]);
@@ -186,13 +186,13 @@ fn edited_endpoints_are_repaired() {
         object["metadata"]["labels"] = json!({"mine": "1"});
     })
     .unwrap();
-    assert_ne!(endpoints_of(&lab), right);
+    assert_ne!(endpoints_of(&lab), expected_endpoints);
     // A second server on the store does not repair the edited objects.
     let before = lab.revision();
     reconcile_again(&lab, SyncMode::Additional);
     assert_eq!(lab.revision(), before);
     reconcile_again(&lab, SyncMode::Primary);
-    assert_eq!(endpoints_of(&lab), right);
+    assert_eq!(endpoints_of(&lab), expected_endpoints);
     let labels = |(group, resource): (&str, &str)| {
         lab.get(group, resource, "default", "kubernetes").unwrap()["metadata"]["labels"].clone()
     };
@@ -270,12 +270,12 @@ async fn an_edit_is_reverted_while_the_server_runs() {
     // Let the task start its watches. If the watches started after the edit, only the task's next resync would find the edit.
     tokio::task::yield_now().await;
     local.update(kind, ("default", "kubernetes"), |object| object["subsets"] = json!([])).unwrap();
-    let right = async {
+    let repaired = async {
         while local.get(kind, "default", "kubernetes").unwrap().pointer("/subsets/0/addresses").is_none() {
             let _ = watch.next_batch().await;
         }
     };
-    tokio::time::timeout(Duration::from_mins(1), right).await.unwrap();
+    tokio::time::timeout(Duration::from_mins(1), repaired).await.unwrap();
     closing.cancel();
     keeping.await.unwrap();
 }

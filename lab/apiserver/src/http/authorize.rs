@@ -64,12 +64,12 @@ impl Action {
 
     /// Returns the action of a request. `watch` is true if its query requests a watch.
     pub(crate) fn of(method: &Method, uri_path: &str, watch: bool) -> Self {
-        let Some(place) = path::place(uri_path).filter(|place| !place.resource.is_empty()) else {
+        let Some(parsed) = path::place(uri_path).filter(|parsed| !parsed.resource.is_empty()) else {
             return Self::Path { verb: method.as_str().to_ascii_lowercase(), path: uri_path.to_owned() };
         };
-        let collection = place.name.is_empty();
+        let collection = parsed.name.is_empty();
         let verb = match *method {
-            Method::GET | Method::HEAD if watch && place.subresource.is_empty() => "watch",
+            Method::GET | Method::HEAD if watch && parsed.subresource.is_empty() => "watch",
             Method::GET | Method::HEAD if collection => "list",
             Method::GET | Method::HEAD => "get",
             Method::POST => "create",
@@ -80,15 +80,16 @@ impl Action {
             _ => "",
         };
         // A Namespace object is authorized as if it were in its own namespace.
-        let itself = place.group.is_empty() && place.resource == "namespaces" && place.namespace.is_empty();
-        let namespace = if itself { place.name.clone() } else { place.namespace };
+        let is_namespace_object =
+            parsed.group.is_empty() && parsed.resource == "namespaces" && parsed.namespace.is_empty();
+        let namespace = if is_namespace_object { parsed.name.clone() } else { parsed.namespace };
         Self::Resource {
             verb: verb.to_owned(),
-            group: place.group,
-            resource: place.resource,
-            subresource: place.subresource,
+            group: parsed.group,
+            resource: parsed.resource,
+            subresource: parsed.subresource,
             namespace,
-            name: place.name,
+            name: parsed.name,
         }
     }
 }
@@ -121,25 +122,29 @@ pub(crate) fn decide(caller: &Caller, action: &Action) -> Option<Grant> {
     if caller.is_in(MASTERS) {
         return Some(Grant::Master);
     }
-    let known = caller.is_in(AUTHENTICATED);
+    let is_authenticated = caller.is_in(AUTHENTICATED);
     match action {
         Action::Path { verb, path } => {
-            let among = |list: &[&str]| verb == "get" && list.iter().any(|pattern| covers(pattern, path));
-            match (known, caller.is_in(UNAUTHENTICATED)) {
-                (true, _) if among(DISCOVERY) || among(PUBLIC) => {
+            let is_get_of =
+                |list: &[&str]| verb == "get" && list.iter().any(|pattern| matches_pattern(pattern, path));
+            match (is_authenticated, caller.is_in(UNAUTHENTICATED)) {
+                (true, _) if is_get_of(DISCOVERY) || is_get_of(PUBLIC) => {
                     Some(Grant::Role("system:discovery", AUTHENTICATED))
                 }
-                (false, true) if among(PUBLIC) => {
+                (false, true) if is_get_of(PUBLIC) => {
                     Some(Grant::Role("system:public-info-viewer", UNAUTHENTICATED))
                 }
                 _ => None,
             }
         }
         Action::Resource { verb, group, resource, subresource, .. } => {
-            let requested =
-                |(of, resources): &(&str, &[&str])| of == group && resources.contains(&resource.as_str());
-            let granted =
-                known && verb == "create" && subresource.is_empty() && SELF_REVIEWS.iter().any(requested);
+            let requested = |(review_group, resources): &(&str, &[&str])| {
+                review_group == group && resources.contains(&resource.as_str())
+            };
+            let granted = is_authenticated
+                && verb == "create"
+                && subresource.is_empty()
+                && SELF_REVIEWS.iter().any(requested);
             granted.then_some(Grant::Role("system:basic-user", AUTHENTICATED))
         }
     }
@@ -179,15 +184,16 @@ pub(crate) fn authorize(caller: &Caller, action: &Action) -> Result<(), ApiError
                 .into()
         }
         Action::Resource { verb, group, resource, subresource, namespace, name } => {
-            let whole =
+            let full_resource =
                 if subresource.is_empty() { resource.clone() } else { format!("{resource}/{subresource}") };
-            let place = if namespace.is_empty() {
+            let scope = if namespace.is_empty() {
                 "at the cluster scope".to_owned()
             } else {
                 format!("in the namespace {namespace:?}")
             };
-            let why =
-                format!("User {user:?} cannot {verb} resource {whole:?} in API group {group:?} {place}");
+            let why = format!(
+                "User {user:?} cannot {verb} resource {full_resource:?} in API group {group:?} {scope}"
+            );
             status::forbidden(group, resource, name, &sanitize(&why)).into()
         }
     })
@@ -199,7 +205,7 @@ fn sanitize(text: &str) -> String {
 }
 
 /// Whether a path matches a pattern, which may end with `*`.
-fn covers(pattern: &str, path: &str) -> bool {
+fn matches_pattern(pattern: &str, path: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(prefix) => path.starts_with(prefix),
         None => pattern == path,
@@ -229,7 +235,12 @@ mod tests {
     #[case::anonymous_health_check("system:anonymous", &[UNAUTHENTICATED], get("/readyz", false), true)]
     #[case::anonymous_discovery("system:anonymous", &[UNAUTHENTICATED], get("/api", false), false)]
     #[case::no_group("bob", &[], get("/version", false), false)]
-    fn decisions(#[case] name: &str, #[case] groups: &[&str], #[case] action: Action, #[case] allowed: bool) {
+    fn decide_allows_only_masters_and_the_default_roles(
+        #[case] name: &str,
+        #[case] groups: &[&str],
+        #[case] action: Action,
+        #[case] allowed: bool,
+    ) {
         assert_eq!(decide(&Caller::new(name, groups), &action).is_some(), allowed);
     }
 

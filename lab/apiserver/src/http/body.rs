@@ -79,10 +79,10 @@ pub(crate) fn media(headers: &HeaderMap) -> Result<Media, ApiError> {
 /// A message that explains why the body cannot be parsed.
 pub(crate) fn value(bytes: &[u8], media: Media, api_version: &str, kind: &str) -> Result<Value, String> {
     let json = |text: &[u8]| {
-        let unread =
+        let parse_error =
             |error: &dyn std::fmt::Display| format!("couldn't get version/kind; json parse error: {error}");
-        decode::scan::check(text).map_err(|error| unread(&error))?;
-        serde_json::from_slice(text).map_err(|error| unread(&error))
+        decode::scan::check(text).map_err(|error| parse_error(&error))?;
+        serde_json::from_slice(text).map_err(|error| parse_error(&error))
     };
     match media {
         Media::Json => json(bytes),

@@ -63,7 +63,7 @@ impl Caller {
 
     /// Whether the user is in the group.
     pub(crate) fn is_in(&self, group: &str) -> bool {
-        self.groups.iter().any(|own| own == group)
+        self.groups.iter().any(|member_of| member_of == group)
     }
 
     /// Returns the user as a `UserInfo`, without empty fields.
@@ -96,8 +96,9 @@ impl Caller {
             wanted.extra.entry(key).or_default().push(lossy(value.as_bytes()));
         }
         if wanted.username.is_empty() {
-            let named = !(wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty());
-            return if named { Err(missing_user_error(&wanted)) } else { Ok(None) };
+            let has_attributes =
+                !(wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty());
+            return if has_attributes { Err(missing_user_error(&wanted)) } else { Ok(None) };
         }
         wanted.complete_groups();
         Ok(Some(wanted))
@@ -106,7 +107,7 @@ impl Caller {
     /// Adds a ServiceAccount's groups if no groups are given, and then `system:authenticated` or `system:unauthenticated`.
     fn complete_groups(&mut self) {
         if self.groups.is_empty()
-            && let Some(namespace) = service_account(&self.username)
+            && let Some(namespace) = service_account_namespace(&self.username)
         {
             self.groups =
                 vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")];
@@ -135,7 +136,7 @@ fn missing_user_error(wanted: &Caller) -> ApiError {
 }
 
 /// The namespace of `system:serviceaccount:NAMESPACE:NAME`.
-fn service_account(username: &str) -> Option<&str> {
+fn service_account_namespace(username: &str) -> Option<&str> {
     let (namespace, name) = username.strip_prefix("system:serviceaccount:")?.split_once(':')?;
     (!namespace.is_empty() && !name.is_empty() && !name.contains(':')).then_some(namespace)
 }
@@ -169,7 +170,11 @@ mod tests {
         &[(USER, "system:serviceaccount:shop:web"), (GROUP, "dev")], "system:serviceaccount:shop:web",
         &["dev", AUTHENTICATED]
     )]
-    fn impersonated_users(#[case] sent: &[(&str, &str)], #[case] name: &str, #[case] groups: &[&str]) {
+    fn impersonation_adds_the_implied_groups(
+        #[case] sent: &[(&str, &str)],
+        #[case] name: &str,
+        #[case] groups: &[&str],
+    ) {
         assert_eq!(Caller::impersonated(&headers(sent)).unwrap().unwrap(), Caller::new(name, groups));
     }
 

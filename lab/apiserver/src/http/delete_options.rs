@@ -8,7 +8,7 @@ use crate::registry::error::ApiError;
 use crate::registry::options::{DeleteOptions, Preconditions, Propagation};
 
 use super::body;
-use super::params::{Query, dry_run_faults, propagation_faults, reject_invalid};
+use super::params::{Query, reject_invalid, validate_dry_run, validate_propagation};
 
 /// `DeleteOptions` as the client sent them, before validation.
 #[derive(Debug, Default, serde::Deserialize)]
@@ -69,11 +69,11 @@ impl RawDelete {
 
     /// Validates the options and their combination.
     pub(crate) fn check(self) -> Result<DeleteOptions, ApiError> {
-        let mut faults = FieldErrors::new();
-        propagation_faults(self.orphan_dependents, self.propagation_policy.as_deref(), &mut faults);
+        let mut field_errors = FieldErrors::new();
+        validate_propagation(self.orphan_dependents, self.propagation_policy.as_deref(), &mut field_errors);
         let dry_run = self.dry_run.unwrap_or_default();
-        dry_run_faults(&dry_run, &mut faults);
-        reject_invalid("DeleteOptions", faults)?;
+        validate_dry_run(&dry_run, &mut field_errors);
+        reject_invalid("DeleteOptions", field_errors)?;
         let orphan = self
             .orphan_dependents
             .map(|orphan| if orphan { Propagation::Orphan } else { Propagation::Background });

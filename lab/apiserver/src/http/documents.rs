@@ -83,14 +83,14 @@ pub(crate) fn health(
             None => plain(StatusCode::NOT_FOUND, "404 page not found\n"),
         };
     }
-    let counted = |name: &str| !excluded.iter().any(|excluded| excluded == name);
-    let good = checks.iter().all(|(name, good)| *good || !counted(name));
-    if good && query.get("verbose").is_none() {
+    let is_included = |name: &str| !excluded.iter().any(|excluded| excluded == name);
+    let is_healthy = checks.iter().all(|(name, is_healthy)| *is_healthy || !is_included(name));
+    if is_healthy && query.get("verbose").is_none() {
         return plain(StatusCode::OK, "ok");
     }
     let mut text = String::new();
-    for (name, good) in &checks {
-        let _ = match (counted(name), good, trouble) {
+    for (name, is_healthy) in &checks {
+        let _ = match (is_included(name), is_healthy, trouble) {
             (false, ..) => writeln!(text, "[+]{name} excluded: ok"),
             (true, true, _) => match details.ranges.as_ref().filter(|_| *name == SERVICE_RANGES_CHECK) {
                 Some(note) => writeln!(text, "[+]{name} ok: {note}"),
@@ -101,7 +101,7 @@ pub(crate) fn health(
         };
     }
     let (code, word) =
-        if good { (StatusCode::OK, "passed") } else { (StatusCode::INTERNAL_SERVER_ERROR, "failed") };
+        if is_healthy { (StatusCode::OK, "passed") } else { (StatusCode::INTERNAL_SERVER_ERROR, "failed") };
     plain(code, format!("{text}{endpoint} check {word}\n"))
 }
 

@@ -44,10 +44,10 @@ impl Heavy {
         let failed = |error: &dyn std::fmt::Display| {
             ApiError::internal(&format!("failed to process a large request: {error}"))
         };
-        let room = Arc::clone(&self.0).acquire_many_owned(permits).await.map_err(|e| failed(&e))?;
+        let reservation = Arc::clone(&self.0).acquire_many_owned(permits).await.map_err(|e| failed(&e))?;
         let done = tokio::task::spawn_blocking(move || {
             let done = work();
-            drop(room);
+            drop(reservation);
             done
         });
         done.await.map_err(|error| failed(&error))

@@ -153,8 +153,8 @@ pub(crate) fn negotiate(
             chosen.ok_or_else(|| status::not_acceptable(REPRESENTATIONS))?
         }
     };
-    let by_hand = ["curl", "Wget", "Mozilla/5.0"].iter().any(|prefix| user_agent.starts_with(prefix));
-    let pretty = explicit.or(pretty).unwrap_or(by_hand);
+    let is_interactive = ["curl", "Wget", "Mozilla/5.0"].iter().any(|prefix| user_agent.starts_with(prefix));
+    let pretty = explicit.or(pretty).unwrap_or(is_interactive);
     Ok(Rendering { format, pretty, shape, beta })
 }
 
@@ -186,7 +186,7 @@ mod tests {
     use super::*;
     use rstest::rstest;
 
-    fn form(accept: &str) -> Option<(Format, Shape)> {
+    fn negotiated(accept: &str) -> Option<(Format, Shape)> {
         negotiate(Some(accept), None, "", Offer::Objects).ok().map(|r| (r.format, r.shape))
     }
 
@@ -209,7 +209,7 @@ mod tests {
         #[case] accept: &str,
         #[case] expected: Option<(Format, Shape)>,
     ) {
-        assert_eq!(form(accept), expected);
+        assert_eq!(negotiated(accept), expected);
     }
 
     #[test]

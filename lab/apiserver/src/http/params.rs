@@ -56,12 +56,12 @@ impl<'a> Query<'a> {
     pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, ApiError> {
         match self.get(name) {
             None => Ok(None),
-            Some(text) => text.parse().map(Some).map_err(|_| ApiError::bad_request(go_int_fault(text))),
+            Some(text) => text.parse().map(Some).map_err(|_| ApiError::bad_request(go_parse_int_error(text))),
         }
     }
 }
 
-fn go_int_fault(text: &str) -> String {
+fn go_parse_int_error(text: &str) -> String {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     let numeric = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
     let why = if numeric { "value out of range" } else { "invalid syntax" };
@@ -130,12 +130,12 @@ impl ListOptions {
             limit: usize::try_from(limit).unwrap_or(0),
             continue_token: query.text("continue").to_owned(),
         };
-        let faults = if watch { out.watch_faults() } else { out.list_faults() };
-        if !faults.is_empty() {
+        let field_errors = if watch { out.watch_errors() } else { out.list_errors() };
+        if !field_errors.is_empty() {
             // Invalid selectors are reported before invalid combinations of options.
             Selection::read(&out.label_selector, &out.field_selector)?;
         }
-        reject_invalid("ListOptions", faults)?;
+        reject_invalid("ListOptions", field_errors)?;
         if out.resource_version == "0" && out.continue_token.is_empty() {
             // A list at resource version 0 ignores the limit.
             out.limit = 0;
@@ -143,60 +143,66 @@ impl ListOptions {
         Ok(out)
     }
 
-    fn list_faults(&self) -> FieldErrors {
-        let mut faults = FieldErrors::new();
-        let matching = self.resource_version_match.as_str();
-        let mut forbid = |why: &str| faults.push(errors::forbidden("resourceVersionMatch", why));
-        if !matching.is_empty() {
+    fn list_errors(&self) -> FieldErrors {
+        let mut field_errors = FieldErrors::new();
+        let version_match = self.resource_version_match.as_str();
+        let mut forbid = |why: &str| field_errors.push(errors::forbidden("resourceVersionMatch", why));
+        if !version_match.is_empty() {
             if self.resource_version.is_empty() {
                 forbid("resourceVersionMatch is forbidden unless resourceVersion is provided");
             }
             if !self.continue_token.is_empty() {
                 forbid("resourceVersionMatch is forbidden when continue is provided");
             }
-            if matching != "Exact" && matching != "NotOlderThan" {
-                faults.push(errors::not_supported(
+            if version_match != "Exact" && version_match != "NotOlderThan" {
+                field_errors.push(errors::not_supported(
                     "resourceVersionMatch",
-                    matching,
+                    version_match,
                     &["Exact", "NotOlderThan", ""],
                 ));
             }
-            if matching == "Exact" && self.resource_version == "0" {
+            if version_match == "Exact" && self.resource_version == "0" {
                 let why = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
-                faults.push(errors::forbidden("resourceVersionMatch", why));
+                field_errors.push(errors::forbidden("resourceVersionMatch", why));
             }
         }
         if self.send_initial_events.is_some() {
-            faults.push(errors::forbidden("sendInitialEvents", "sendInitialEvents is forbidden for list"));
+            field_errors
+                .push(errors::forbidden("sendInitialEvents", "sendInitialEvents is forbidden for list"));
         }
-        faults
+        field_errors
     }
 
-    fn watch_faults(&self) -> FieldErrors {
-        let mut faults = FieldErrors::new();
-        let matching = self.resource_version_match.as_str();
-        let mut forbid = |why: &str| faults.push(errors::forbidden("resourceVersionMatch", why));
+    fn watch_errors(&self) -> FieldErrors {
+        let mut field_errors = FieldErrors::new();
+        let version_match = self.resource_version_match.as_str();
+        let mut forbid = |why: &str| field_errors.push(errors::forbidden("resourceVersionMatch", why));
         // A watch without a resource version starts with the existing objects, as if it had set `sendInitialEvents`.
-        let begins = self.send_initial_events.is_none() && matches!(self.resource_version.as_str(), "" | "0");
-        if begins && matching.is_empty() && !self.continue_token.is_empty() {
+        let starts_with_existing =
+            self.send_initial_events.is_none() && matches!(self.resource_version.as_str(), "" | "0");
+        if starts_with_existing && version_match.is_empty() && !self.continue_token.is_empty() {
             forbid("resourceVersionMatch is forbidden when continue is provided");
         }
-        if self.send_initial_events.is_some() && matching != "NotOlderThan" {
+        if self.send_initial_events.is_some() && version_match != "NotOlderThan" {
             forbid("sendInitialEvents requires setting resourceVersionMatch to NotOlderThan");
         }
-        if !matching.is_empty() {
+        if !version_match.is_empty() {
             if self.send_initial_events.is_none() {
                 forbid("resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided");
             }
-            if matching != "NotOlderThan" {
-                faults.push(errors::not_supported("resourceVersionMatch", matching, &["NotOlderThan"]));
+            if version_match != "NotOlderThan" {
+                field_errors.push(errors::not_supported(
+                    "resourceVersionMatch",
+                    version_match,
+                    &["NotOlderThan"],
+                ));
             }
             if !self.continue_token.is_empty() {
                 let why = "resourceVersionMatch is forbidden when continue is provided";
-                faults.push(errors::forbidden("resourceVersionMatch", why));
+                field_errors.push(errors::forbidden("resourceVersionMatch", why));
             }
         }
-        faults
+        field_errors
     }
 }
 
@@ -225,23 +231,27 @@ pub(crate) fn write_options(
     let dry_run = query.all("dryRun");
     let validation = query.text("fieldValidation");
     let force = query.flag("force");
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     if let WriteVerb::Patch { apply } = verb {
         if apply && manager.is_empty() {
-            faults.push(errors::required("fieldManager", "is required for apply patch"));
+            field_errors.push(errors::required("fieldManager", "is required for apply patch"));
         }
         if !apply && force.is_some() {
-            faults.push(errors::forbidden("force", "may not be specified for non-apply patch"));
+            field_errors.push(errors::forbidden("force", "may not be specified for non-apply patch"));
         }
     }
-    faults.extend(validate_field_manager(manager, &errors::Path::root("fieldManager")));
-    dry_run_faults(&dry_run, &mut faults);
+    field_errors.extend(validate_field_manager(manager, &errors::Path::root("fieldManager")));
+    validate_dry_run(&dry_run, &mut field_errors);
     let field_validation = match validation {
         "Strict" => FieldValidation::Strict,
         "" | "Warn" => FieldValidation::Warn,
         "Ignore" => FieldValidation::Ignore,
         other => {
-            faults.push(errors::not_supported("fieldValidation", other, &["", "Ignore", "Strict", "Warn"]));
+            field_errors.push(errors::not_supported(
+                "fieldValidation",
+                other,
+                &["", "Ignore", "Strict", "Warn"],
+            ));
             FieldValidation::Warn
         }
     };
@@ -250,7 +260,7 @@ pub(crate) fn write_options(
         WriteVerb::Update => "UpdateOptions",
         WriteVerb::Patch { .. } => "PatchOptions",
     };
-    reject_invalid(kind, faults)?;
+    reject_invalid(kind, field_errors)?;
     Ok(WriteOptions {
         manager: manager_name(manager, user_agent),
         field_validation,
@@ -260,9 +270,9 @@ pub(crate) fn write_options(
 }
 
 /// Validates the values of `dryRun`.
-pub(crate) fn dry_run_faults(values: &[String], faults: &mut FieldErrors) {
+pub(crate) fn validate_dry_run(values: &[String], field_errors: &mut FieldErrors) {
     if values.iter().any(|value| value != "All") {
-        faults.push(FieldError {
+        field_errors.push(FieldError {
             field: "dryRun".to_owned(),
             kind: errors::ErrorKind::NotSupported,
             bad: BadValue::from(values),
@@ -272,14 +282,18 @@ pub(crate) fn dry_run_faults(values: &[String], faults: &mut FieldErrors) {
 }
 
 /// Validates `orphanDependents` and `propagationPolicy`.
-pub(crate) fn propagation_faults(orphan: Option<bool>, policy: Option<&str>, faults: &mut FieldErrors) {
+pub(crate) fn validate_propagation(
+    orphan: Option<bool>,
+    policy: Option<&str>,
+    field_errors: &mut FieldErrors,
+) {
     let Some(policy) = policy else { return };
     if orphan.is_some() {
         let why = "orphanDependents and deletionPropagation cannot be both set";
-        faults.push(errors::invalid("propagationPolicy", policy, why));
+        field_errors.push(errors::invalid("propagationPolicy", policy, why));
     }
     if Propagation::parse(policy).is_none() {
-        faults.push(errors::not_supported(
+        field_errors.push(errors::not_supported(
             "propagationPolicy",
             policy,
             &["Foreground", "Background", "Orphan", "nil"],
@@ -288,6 +302,6 @@ pub(crate) fn propagation_faults(orphan: Option<bool>, policy: Option<&str>, fau
 }
 
 /// Returns a 422 for the request's options if there are any errors.
-pub(crate) fn reject_invalid(kind: &str, faults: FieldErrors) -> Result<(), ApiError> {
-    if faults.is_empty() { Ok(()) } else { Err(ApiError::invalid_options(kind, faults)) }
+pub(crate) fn reject_invalid(kind: &str, field_errors: FieldErrors) -> Result<(), ApiError> {
+    if field_errors.is_empty() { Ok(()) } else { Err(ApiError::invalid_options(kind, field_errors)) }
 }

@@ -48,7 +48,7 @@ pub(crate) fn place(path: &str) -> Option<Place> {
         rest => (false, rest),
     };
     let (namespace, rest) = match rest {
-        ["namespaces", namespace, resource, rest @ ..] if !is_namespace_sub(group, resource) => {
+        ["namespaces", namespace, resource, rest @ ..] if !is_namespace_subresource(group, resource) => {
             (*namespace, [&[*resource], rest].concat())
         }
         rest => ("", rest.to_vec()),
@@ -80,12 +80,12 @@ pub(crate) fn resolve(registry: &Registry, path: &str) -> Option<(Target, bool)>
         Some(_) => &registry.custom.version(id, &place.version)?.info,
         None => registry.info(id),
     };
-    let misplaced = match (info.namespaced(), place.namespace.is_empty()) {
+    let has_wrong_scope = match (info.namespaced(), place.namespace.is_empty()) {
         (true, true) => !place.name.is_empty(),
         (false, false) => true,
         _ => false,
     };
-    if info.version != place.version || misplaced {
+    if info.version != place.version || has_wrong_scope {
         return None;
     }
     let sub = match place.subresource.as_str() {
@@ -96,6 +96,6 @@ pub(crate) fn resolve(registry: &Registry, path: &str) -> Option<(Target, bool)>
 }
 
 /// `namespaces/{name}/status` is a subresource of a namespace, not a resource inside it.
-fn is_namespace_sub(group: &str, segment: &str) -> bool {
+fn is_namespace_subresource(group: &str, segment: &str) -> bool {
     group.is_empty() && matches!(segment, "status" | "finalize")
 }

@@ -73,8 +73,8 @@ impl<'a> PodRequest<'a> {
             _ if !rest.is_empty() => return None,
             _ => ("", id, ""),
         };
-        let whole = !namespace.is_empty() && !name.is_empty();
-        whole.then_some(Self { whose, namespace, name, verb, scheme, port, rest })
+        let is_complete = !namespace.is_empty() && !name.is_empty();
+        is_complete.then_some(Self { whose, namespace, name, verb, scheme, port, rest })
     }
 }
 
@@ -115,7 +115,10 @@ mod tests {
     #[case("/api/v1/namespaces/demo/services/a/log", None)]
     #[case("/api/v1/namespaces/demo/pods/a/log/more", None)]
     #[case("/api/v1/namespaces//pods/a/log", None)]
-    fn paths(#[case] path: &str, #[case] expected: Option<PodVerb>) {
+    fn only_subresources_of_a_running_pod_are_recognized(
+        #[case] path: &str,
+        #[case] expected: Option<PodVerb>,
+    ) {
         let pod_request = PodRequest::of(path);
         assert_eq!(pod_request.map(|pod_request| pod_request.verb), expected);
         assert!(pod_request.is_none_or(|pod_request| (
@@ -134,7 +137,10 @@ mod tests {
     #[case("ftp:a:21/proxy", None)]
     #[case("a:b:c:d/proxy", None)]
     #[case(":80/proxy", None)]
-    fn proxied(#[case] rest: &str, #[case] expected: Option<(&str, &str, &str, &str)>) {
+    fn a_proxy_path_is_split_into_scheme_name_port_and_rest(
+        #[case] rest: &str,
+        #[case] expected: Option<(&str, &str, &str, &str)>,
+    ) {
         let path = format!("/api/v1/namespaces/demo/services/{rest}");
         let pod_request = PodRequest::of(&path);
         assert_eq!(

@@ -116,11 +116,12 @@ struct Incident {
     /// When the incident last began or recurred. `tries` counts the failures since then.
     since: Instant,
     tries: u64,
-    rounds: u64,
+    /// Like `tries`, but the concurrent requests of one attempt count once.
+    failed_rounds: u64,
     /// When the incident was last logged.
     logged: Option<Instant>,
     /// Whether the incident has been logged since it last began or recurred. If so, its end is logged too.
-    open: bool,
+    is_start_logged: bool,
     /// When the incident ended, or `None` while it lasts.
     ended_at: Option<Instant>,
     /// The affected subjects, and the time of each one's last Event.
@@ -137,9 +138,9 @@ impl Incident {
             total: 0,
             since: now,
             tries: 0,
-            rounds: 0,
+            failed_rounds: 0,
             logged: None,
-            open: false,
+            is_start_logged: false,
             ended_at: None,
             affected: HashMap::default(),
             max_affected: 0,
@@ -150,10 +151,10 @@ impl Incident {
     /// Reopens the incident if it had ended.
     fn reopen(&mut self, now: Instant) {
         if let Some(ended_at) = self.ended_at.take() {
-            let known = now.duration_since(ended_at) < RECURRENCE_WINDOW;
+            let is_recurrence = now.duration_since(ended_at) < RECURRENCE_WINDOW;
             let Self { first, total, logged, .. } = *self;
             *self = Self::new(now);
-            if known {
+            if is_recurrence {
                 (self.first, self.total, self.logged) = (first, total, logged);
             }
         }
@@ -165,23 +166,23 @@ impl Incident {
     }
 
     /// Returns whether the subject needs an Event, and if so records that the subject gets an Event now.
-    fn take_event(&mut self, subject: &Origin, now: Instant) -> bool {
-        let known =
+    fn claim_event(&mut self, subject: &Origin, now: Instant) -> bool {
+        let has_recent_event =
             self.affected.get(subject).is_some_and(|logged| now.duration_since(*logged) < EVENT_INTERVAL);
-        if !known {
+        if !has_recent_event {
             self.affected.insert(subject.clone(), now);
             self.max_affected = self.max_affected.max(self.affected.len());
         }
-        !known
+        !has_recent_event
     }
 
     fn next_line(&mut self, cause: &Cause, now: Instant) -> Line {
         let begins = match self.logged {
-            None => self.rounds >= cause.worth_telling(),
-            Some(_) => !self.open && now.duration_since(self.since) >= MIN_RECURRENCE,
+            None => self.failed_rounds >= cause.worth_telling(),
+            Some(_) => !self.is_start_logged && now.duration_since(self.since) >= MIN_RECURRENCE,
         };
         if begins {
-            (self.logged, self.open) = (Some(now), true);
+            (self.logged, self.is_start_logged) = (Some(now), true);
             return Line::Begins;
         }
         if self.logged.is_none_or(|logged| now.duration_since(logged) < REMINDER_INTERVAL) {
@@ -201,7 +202,7 @@ impl Incident {
         self.ended_at = Some(now);
         self.affected.clear();
         let lasted = now.duration_since(self.since);
-        let should_log = self.open && !(cause.is_usual() && lasted < REMINDER_INTERVAL);
+        let should_log = self.is_start_logged && !(cause.is_usual() && lasted < REMINDER_INTERVAL);
         should_log
             .then_some((Span { lasted, tries: self.tries, affected: self.max_affected }, self.has_succeeded))
     }
@@ -214,7 +215,7 @@ pub(crate) struct Failures {
     shared: HashMap<Cause, Incident>,
     /// The incidents of single subjects. They are grouped by subject, so that handling one subject never scans the incidents of other
     /// subjects.
-    own: HashMap<Origin, HashMap<Cause, Incident>>,
+    per_subject: HashMap<Origin, HashMap<Cause, Incident>>,
     /// When each rejection was last logged. This avoids repeated lines when an admission policy rejects the writes of many Services with
     /// the same message.
     rejections: HashMap<Cause, Instant>,
@@ -231,12 +232,12 @@ impl Failures {
                 report.ended = self.record_response(now);
             }
             // A response with another cause ends the subject's earlier incidents. A request that got no response does not end them.
-            let left = |cause: &Cause, incident: &mut Incident| {
+            let is_superseded = |cause: &Cause, incident: &mut Incident| {
                 !causes.contains(cause) && incident.remove_subject(subject)
             };
-            report
-                .ended
-                .extend(self.end(Some(subject), now, left).into_iter().filter(|ended| ended.succeeded));
+            report.ended.extend(
+                self.end(Some(subject), now, is_superseded).into_iter().filter(|ended| ended.succeeded),
+            );
         }
         let outage_ended = self.shared.get(&Cause::Unreachable).and_then(|outage| outage.ended_at);
         let is_starting = outage_ended.is_some_and(|ended| now.duration_since(ended) < SERVER_START);
@@ -244,7 +245,7 @@ impl Failures {
             let incidents = if cause.is_shared() {
                 &mut self.shared
             } else {
-                self.own.entry(subject.clone()).or_default()
+                self.per_subject.entry(subject.clone()).or_default()
             };
             let incident = incidents.entry(cause.clone()).or_insert_with(|| Incident::new(now));
             incident.reopen(now);
@@ -254,8 +255,8 @@ impl Failures {
                 report.lines.push(Line::Quiet);
                 continue;
             }
-            incident.rounds += 1;
-            report.needs_event |= incident.take_event(subject, now);
+            incident.failed_rounds += 1;
+            report.needs_event |= incident.claim_event(subject, now);
             let is_recent = |logged: &Instant| now.duration_since(*logged) < REMINDER_INTERVAL;
             let is_repeat = self.rejections.get(cause).is_some_and(is_recent);
             let is_premature = is_starting && matches!(cause, Cause::Denied(_));
@@ -309,10 +310,11 @@ impl Failures {
         mut is_over: impl FnMut(&Cause, &mut Incident) -> bool,
     ) -> Vec<EndedIncident> {
         let mut ended = Vec::new();
-        let own = subject.and_then(|subject| self.own.get_mut(subject));
+        let per_subject = subject.and_then(|subject| self.per_subject.get_mut(subject));
         #[cfg(test)]
         {
-            self.visited += self.shared.len() + own.as_ref().map_or(0, |own| own.len());
+            self.visited +=
+                self.shared.len() + per_subject.as_ref().map_or(0, |per_subject| per_subject.len());
         }
         let mut is_retained = |cause: &Cause, incident: &mut Incident| {
             if let Some(ended_at) = incident.ended_at {
@@ -329,12 +331,12 @@ impl Failures {
             shared
         };
         self.shared.retain(&mut is_retained);
-        if let Some(own) = own {
-            own.retain(is_retained);
-            if own.is_empty()
+        if let Some(per_subject) = per_subject {
+            per_subject.retain(is_retained);
+            if per_subject.is_empty()
                 && let Some(subject) = subject
             {
-                self.own.remove(subject);
+                self.per_subject.remove(subject);
             }
         }
         for incident in &ended {

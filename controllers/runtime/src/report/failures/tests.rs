@@ -165,7 +165,7 @@ fn an_outage_does_not_end_an_earlier_incident() {
 }
 
 #[test]
-fn concurrent_writes_count_as_one_round() {
+fn failures_of_concurrent_writes_count_as_one_attempt() {
     let mut tracker = Tracker::new();
     let now = tracker.begun;
     let causes = [denied(), Cause::Overtaken, denied(), Cause::Overtaken];
@@ -229,7 +229,7 @@ fn incidents_of_one_subject_are_not_scanned_for_others_and_are_dropped_with_it()
             abandoned.iter().all(|ended| !ended.succeeded) && abandoned.len() == usize::from(name != "web-7")
         );
     }
-    assert!(tracker.failures.own.is_empty() && tracker.failures.shared.is_empty());
+    assert!(tracker.failures.per_subject.is_empty() && tracker.failures.shared.is_empty());
 }
 
 #[test]

@@ -12,11 +12,11 @@ use crate::api::Verb;
 use crate::controller::{Controller, ControllerId};
 
 /// A histogram of endpoints per sync, with the buckets 2, 4, 8 and so on.
-fn counts() -> Histogram {
+fn count_histogram() -> Histogram {
     Histogram::new(exponential_buckets(2.0, 2.0, 15))
 }
 
-fn seconds() -> Histogram {
+fn duration_histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 15))
 }
 
@@ -73,7 +73,7 @@ impl ControllerMetrics {
     }
 
     fn mirrors(registry: &mut Registry) -> Self {
-        let (updated, skipped) = (counts(), counts());
+        let (updated, skipped) = (count_histogram(), count_histogram());
         registry.register("endpoints_updated_per_sync", "Endpoints changed by a sync", updated.clone());
         registry.register(
             "addresses_skipped_per_sync",
@@ -89,7 +89,7 @@ impl ControllerMetrics {
         let new = Self {
             changes: Family::default(),
             syncs: Family::default(),
-            duration: seconds(),
+            duration: duration_histogram(),
             endpoint_changes: None,
             specific: None,
         };
@@ -143,7 +143,7 @@ impl ControllerMetrics {
 
 impl EndpointChanges {
     fn register(registry: &mut Registry) -> Self {
-        let new = Self { added: counts(), removed: counts() };
+        let new = Self { added: count_histogram(), removed: count_histogram() };
         registry.register("endpoints_added_per_sync", "Endpoints added by a sync", new.added.clone());
         registry.register("endpoints_removed_per_sync", "Endpoints removed by a sync", new.removed.clone());
         new

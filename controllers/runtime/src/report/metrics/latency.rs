@@ -14,13 +14,13 @@ pub(super) struct Latency {
 }
 
 /// A histogram with buckets from a millisecond to half a minute.
-fn seconds() -> Histogram {
+fn duration_histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 16))
 }
 
 impl Latency {
     pub(super) fn register(registry: &mut Registry) -> Self {
-        let new = Self { since_event: seconds(), since_change: seconds() };
+        let new = Self { since_event: duration_histogram(), since_change: duration_histogram() };
         registry.register(
             "service_controller_event_to_slice_seconds",
             "Time from the first watch event of a change to its last completed write",

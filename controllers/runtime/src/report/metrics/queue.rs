@@ -18,10 +18,10 @@ use tokio::time::Instant;
 use super::labels::QueueLabel;
 use crate::controller::{Controller, ControllerId};
 
-type Floats = Gauge<f64, std::sync::atomic::AtomicU64>;
+type FloatGauge = Gauge<f64, std::sync::atomic::AtomicU64>;
 
 /// client-go's buckets: from ten nanoseconds to ten seconds.
-fn seconds() -> Histogram {
+fn duration_histogram() -> Histogram {
     Histogram::new(exponential_buckets(1e-8, 10.0, 10))
 }
 
@@ -36,7 +36,7 @@ struct Running {
 #[derive(Clone, Debug)]
 pub(super) struct QueueMetrics {
     waited: Family<QueueLabel, Histogram, fn() -> Histogram>,
-    worked: Family<QueueLabel, Histogram, fn() -> Histogram>,
+    work_duration: Family<QueueLabel, Histogram, fn() -> Histogram>,
     retries: Family<QueueLabel, Counter>,
     rejections: Family<QueueLabel, Counter>,
     repairs: Family<QueueLabel, Counter>,
@@ -49,14 +49,14 @@ pub(super) struct QueueMetrics {
 pub struct Working {
     running: Arc<Mutex<Running>>,
     number: u64,
-    worked: Family<QueueLabel, Histogram, fn() -> Histogram>,
+    work_duration: Family<QueueLabel, Histogram, fn() -> Histogram>,
     label: QueueLabel,
 }
 
 impl Drop for Working {
     fn drop(&mut self) {
         if let Some(begun) = self.running.lock().begun.remove(&self.number) {
-            self.worked.get_or_create(&self.label).observe(begun.elapsed().as_secs_f64());
+            self.work_duration.get_or_create(&self.label).observe(begun.elapsed().as_secs_f64());
         }
     }
 }
@@ -64,8 +64,8 @@ impl Drop for Working {
 impl QueueMetrics {
     pub(super) fn register(registry: &mut Registry) -> Self {
         let new = Self {
-            waited: Family::new_with_constructor(seconds),
-            worked: Family::new_with_constructor(seconds),
+            waited: Family::new_with_constructor(duration_histogram),
+            work_duration: Family::new_with_constructor(duration_histogram),
             retries: Family::default(),
             rejections: Family::default(),
             repairs: Family::default(),
@@ -79,7 +79,7 @@ impl QueueMetrics {
         registry.register(
             "workqueue_work_duration_seconds",
             "Duration of a reconcile in seconds",
-            new.worked.clone(),
+            new.work_duration.clone(),
         );
         for controller in Controller::ALL {
             new.add(controller.into());
@@ -104,7 +104,7 @@ impl QueueMetrics {
         for family in [&self.retries, &self.rejections, &self.repairs] {
             drop(family.get_or_create(&QueueLabel::of(controller)));
         }
-        for family in [&self.waited, &self.worked] {
+        for family in [&self.waited, &self.work_duration] {
             drop(family.get_or_create(&QueueLabel::of(controller)));
         }
         self.running.lock().entry(controller).or_default();
@@ -135,13 +135,13 @@ impl QueueMetrics {
             all.begun.insert(number, Instant::now());
             number
         };
-        Working { running, number, worked: self.worked.clone(), label }
+        Working { running, number, work_duration: self.work_duration.clone(), label }
     }
 }
 
 impl Collector for QueueMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (unfinished, longest): (Family<QueueLabel, Floats>, Family<QueueLabel, Floats>) =
+        let (unfinished, longest): (Family<QueueLabel, FloatGauge>, Family<QueueLabel, FloatGauge>) =
             Default::default();
         for (&controller, running) in self.running.lock().iter() {
             let times: Vec<f64> =

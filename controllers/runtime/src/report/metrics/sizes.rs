@@ -69,42 +69,42 @@ impl Collector for Source {
         if let Some(measured) = &measured {
             depths.extend(Controller::ALL.map(|controller| (controller.into(), measured.queue(controller))));
         }
-        queues(&mut encoder, depths)?;
+        encode_queues(&mut encoder, depths)?;
         let Some(measured) = measured else { return Ok(()) };
         let sizes = measured.sizes();
-        caches(&mut encoder, &sizes)?;
-        slices(&mut encoder, "endpoint_slice_controller", sizes.slices)?;
-        slices(&mut encoder, "endpoint_slice_mirroring_controller", sizes.mirrors)?;
-        oddities(&mut encoder, &measured.oddities())
+        encode_caches(&mut encoder, &sizes)?;
+        encode_slices(&mut encoder, "endpoint_slice_controller", sizes.slices)?;
+        encode_slices(&mut encoder, "endpoint_slice_mirroring_controller", sizes.mirrors)?;
+        encode_oddities(&mut encoder, &measured.oddities())
     }
 }
 
 #[allow(clippy::cast_possible_wrap)] // sizes of caches
-fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: usize) -> fmt::Result {
+fn encode_gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: usize) -> fmt::Result {
     let gauge = ConstGauge::new(value as i64);
     gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
 }
 
-fn slices(encoder: &mut DescriptorEncoder<'_>, prefix: &str, slices: Slices) -> fmt::Result {
+fn encode_slices(encoder: &mut DescriptorEncoder<'_>, prefix: &str, slices: Slices) -> fmt::Result {
     for (name, help, value) in [
         ("endpoints_desired", "Endpoints in managed EndpointSlices", slices.endpoints),
         ("num_endpoint_slices", "Managed EndpointSlices", slices.slices),
         ("desired_endpoint_slices", "EndpointSlices needed with perfect packing", slices.desired),
     ] {
-        gauge(encoder, &format!("{prefix}_{name}"), help, value)?;
+        encode_gauge(encoder, &format!("{prefix}_{name}"), help, value)?;
     }
     Ok(())
 }
 
 #[allow(clippy::cast_possible_wrap)] // sizes of caches
-fn caches(encoder: &mut DescriptorEncoder<'_>, sizes: &Sizes) -> fmt::Result {
+fn encode_caches(encoder: &mut DescriptorEncoder<'_>, sizes: &Sizes) -> fmt::Result {
     for (name, help, value) in [
         ("service_controller_cache_pods", "Pods in the cache", sizes.pods),
         ("service_controller_cache_services", "Services in the cache", sizes.services),
         ("service_controller_cache_nodes", "Nodes in the cache", sizes.nodes),
         ("service_controller_cache_strings", "Distinct strings in the cache", sizes.strings),
     ] {
-        gauge(encoder, name, help, value)?;
+        encode_gauge(encoder, name, help, value)?;
     }
     let by_traffic: Family<TrafficLabel, Gauge> = Family::default();
     for (traffic, services) in Traffic::ALL.into_iter().zip(sizes.by_traffic) {
@@ -120,7 +120,7 @@ fn caches(encoder: &mut DescriptorEncoder<'_>, sizes: &Sizes) -> fmt::Result {
 }
 
 #[allow(clippy::cast_possible_wrap)] // sizes of caches
-fn oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt::Result {
+fn encode_oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt::Result {
     let by_reason: Family<ReasonLabel, Gauge> = Family::default();
     for (reason, pods) in LeftOut::OF_SLICES.into_iter().zip(found.left_out) {
         by_reason.get_or_create(&ReasonLabel { reason: Word(reason.name()) }).set(pods as i64);
@@ -131,7 +131,7 @@ fn oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt::Resul
         None,
         by_reason.metric_type(),
     )?)?;
-    gauge(
+    encode_gauge(
         encoder,
         "service_controller_endpoints_disagreements",
         "Services whose Endpoints and slices do not have the same number of ready addresses",
@@ -140,7 +140,10 @@ fn oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt::Resul
 }
 
 #[allow(clippy::cast_possible_wrap)] // sizes of queues
-fn queues(encoder: &mut DescriptorEncoder<'_>, depths: BTreeMap<ControllerId, (usize, u64)>) -> fmt::Result {
+fn encode_queues(
+    encoder: &mut DescriptorEncoder<'_>,
+    depths: BTreeMap<ControllerId, (usize, u64)>,
+) -> fmt::Result {
     let depth: Family<QueueLabel, Gauge> = Family::default();
     let adds: Family<QueueLabel, Counter> = Family::default();
     for (controller, (waiting, added)) in depths {
