@@ -14,7 +14,7 @@ use service_allocators::{
 };
 
 /// A ledger with one range, in which `allocated` random addresses are allocated.
-fn filled(cidr: &str, allocated: u64, rng: &mut SmallRng) -> (AddressLedger, Family) {
+fn filled_ledger(cidr: &str, allocated: u64, rng: &mut SmallRng) -> (AddressLedger, Family) {
     let mut ledger = AddressLedger::new();
     ledger.set_range("kubernetes", &[cidr.parse().unwrap()], RangeState::Ready).unwrap();
     let family = if cidr.contains(':') { Family::V6 } else { Family::V4 };
@@ -33,7 +33,7 @@ fn addresses(c: &mut Criterion) {
         let usable = (1_u64 << (32 - bits)) - 2;
         for permille in [0, 100, 500, 900, 999] {
             let mut rng = SmallRng::seed_from_u64(1);
-            let (mut ledger, family) = filled(&cidr, usable * permille / 1000, &mut rng);
+            let (mut ledger, family) = filled_ledger(&cidr, usable * permille / 1000, &mut rng);
             let percent = f64::from(u32::try_from(permille).unwrap()) / 10.0;
             group.bench_function(format!("{bits}/{percent}%"), |b| {
                 b.iter(|| {
@@ -46,7 +46,7 @@ fn addresses(c: &mut Criterion) {
     }
     for allocated in [0_u64, 5_000, 50_000, 500_000] {
         let mut rng = SmallRng::seed_from_u64(1);
-        let (mut ledger, family) = filled("fd00:10:96::/64", allocated, &mut rng);
+        let (mut ledger, family) = filled_ledger("fd00:10:96::/64", allocated, &mut rng);
         group.bench_function(format!("v6-64/{allocated}"), |b| {
             b.iter(|| {
                 let address = ledger.choose(family, &mut rng).unwrap();
@@ -91,7 +91,7 @@ fn churn(c: &mut Criterion) {
         [("12/50%", "10.96.0.0/12", 1 << 19), ("v6-64/50000", "fd00:10:96::/64", 50_000)]
     {
         let mut rng = SmallRng::seed_from_u64(1);
-        let (mut ledger, family) = filled(cidr, 0, &mut rng);
+        let (mut ledger, family) = filled_ledger(cidr, 0, &mut rng);
         let mut held = Vec::new();
         for _ in 0..allocated {
             let address = ledger.choose(family, &mut rng).unwrap();

@@ -12,7 +12,7 @@ use service_allocators::{
     Allocations, ClusterFamilies, Family, NodePortRange, PlanOptions, PortLedger, PortSharing, RangeState,
 };
 
-fn filled(permille: u64, rng: &mut SmallRng) -> Allocations {
+fn filled_allocations(permille: u64, rng: &mut SmallRng) -> Allocations {
     let ports = PortLedger::new(NodePortRange::default(), PortSharing::WithinService);
     let mut allocations = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
     let cidrs = ["10.96.0.0/16".parse().unwrap(), "fd00:10:96::/64".parse().unwrap()];
@@ -48,7 +48,7 @@ fn create_delete(c: &mut Criterion) {
     ];
     for permille in [0, 900] {
         let mut rng = SmallRng::seed_from_u64(1);
-        let mut allocations = filled(permille, &mut rng);
+        let mut allocations = filled_allocations(permille, &mut rng);
         for (name, spec) in &kinds {
             let template = service(spec);
             group.bench_function(format!("{name}/16/{}%", permille / 10), |b| {

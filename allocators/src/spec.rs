@@ -69,8 +69,8 @@ pub(crate) fn held_ports(spec: &ServiceSpec) -> BTreeMap<u16, Protocols> {
     let mut held = BTreeMap::new();
     let mut add = |port: Option<i32>, protocols| {
         if let Some(port) = port.and_then(|p| u16::try_from(p).ok()).filter(|p| *p != 0) {
-            let all: &mut Protocols = held.entry(port).or_default();
-            *all = all.and(protocols);
+            let held_protocols: &mut Protocols = held.entry(port).or_default();
+            *held_protocols = held_protocols.and(protocols);
         }
     };
     if needs_node_port(spec) {

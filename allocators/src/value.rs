@@ -90,18 +90,18 @@ impl Value {
 
     /// The kind of this value.
     pub fn kind(self) -> Kind {
-        self.locate().0
+        self.kind_and_key().0
     }
 
     /// The kind and the key of this value.
-    pub(crate) fn locate(self) -> (Kind, Key) {
+    pub(crate) fn kind_and_key(self) -> (Kind, Key) {
         match self {
             Self::Address(address) => (Kind::of(Family::of(address)), address_key(address)),
             Self::Port(port) => (Kind::Port, Key::from(port)),
         }
     }
 
-    /// The inverse of [`Self::locate`].
+    /// The inverse of [`Self::kind_and_key`].
     pub(crate) fn at(kind: Kind, key: Key) -> Option<Self> {
         match kind {
             Kind::V4 => address_at(Family::V4, key).map(Self::Address),

@@ -61,7 +61,7 @@ pub(crate) fn fill_in(
     old: Option<&ServiceSpec>,
     cluster: ClusterFamilies,
 ) -> Result<(), FieldErrors> {
-    if !needs_cluster_ip(new) || old.is_some_and(|old| is_unchanged_preference(old, new)) {
+    if !needs_cluster_ip(new) || old.is_some_and(|old| is_unchanged_prefer_dual_stack(old, new)) {
         return Ok(());
     }
     if new.ip_family_policy.is_none() {
@@ -99,7 +99,7 @@ fn reject_if_any(errors: FieldErrors) -> Result<(), FieldErrors> {
 
 /// Whether an update leaves the families of a `PreferDualStack` Service alone. Such a Service is not converted when the cluster
 /// gains or loses a family, until an update changes its type, policy, families or addresses.
-pub(crate) fn is_unchanged_preference(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+pub(crate) fn is_unchanged_prefer_dual_stack(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let prefers = |policy: Option<&str>| policy.is_none_or(|p| p == PREFER_DUAL_STACK);
     new.ip_family_policy.as_deref() == Some(PREFER_DUAL_STACK)
         && prefers(old.ip_family_policy.as_deref())
@@ -110,7 +110,7 @@ pub(crate) fn is_unchanged_preference(old: &ServiceSpec, new: &ServiceSpec) -> b
 }
 
 /// Whether a stored Service is `PreferDualStack` and already has its `ipFamilies` filled in. Only an update may then change the families.
-pub(crate) fn is_resolved_preference(stored: &ServiceSpec) -> bool {
+pub(crate) fn is_prefer_dual_stack_with_families(stored: &ServiceSpec) -> bool {
     policy(stored) == PREFER_DUAL_STACK && !families(stored).is_empty()
 }
 
@@ -126,7 +126,7 @@ fn default_policy(new: &ServiceSpec, old: Option<&ServiceSpec>) -> String {
 /// Handles a downgrade to single-stack. A downgrade requires the policy `SingleStack`. Shortening `clusterIPs` or `ipFamilies` without
 /// setting that policy is an error.
 fn apply_downgrade(new: &mut ServiceSpec, old: &ServiceSpec) -> FieldErrors {
-    let is_shortened = |now: &[String], before: &[String]| !now.is_empty() && now.len() < before.len();
+    let is_shortened = |after: &[String], before: &[String]| !after.is_empty() && after.len() < before.len();
     if new.ip_family_policy.as_deref() == Some(SINGLE_STACK) {
         if cluster_ips(new) == cluster_ips(old) {
             new.cluster_ips.iter_mut().for_each(|ips| ips.truncate(1));
@@ -159,9 +159,9 @@ fn validate_single_stack(new: &ServiceSpec) -> FieldErrors {
             format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified");
         invalid(POLICY_FIELD, policy(new), detail)
     };
-    let ips = (cluster_ips(new).len() == 2).then(|| must_be_dual("cluster IPs"));
-    let both = (families(new).len() == 2).then(|| must_be_dual("IP families"));
-    ips.into_iter().chain(both).collect()
+    let address_error = (cluster_ips(new).len() == 2).then(|| must_be_dual("cluster IPs"));
+    let family_error = (families(new).len() == 2).then(|| must_be_dual("IP families"));
+    address_error.into_iter().chain(family_error).collect()
 }
 
 /// Adds the families of the requested addresses to `ipFamilies`.

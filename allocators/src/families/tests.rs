@@ -9,14 +9,14 @@ use super::*;
 
 const V4: ClusterFamilies = ClusterFamilies { primary: Family::V4, dual: false };
 const V6: ClusterFamilies = ClusterFamilies { primary: Family::V6, dual: false };
-const V46: ClusterFamilies = ClusterFamilies { primary: Family::V4, dual: true };
-const V64: ClusterFamilies = ClusterFamilies { primary: Family::V6, dual: true };
+const DUAL_IPV4_FIRST: ClusterFamilies = ClusterFamilies { primary: Family::V4, dual: true };
+const DUAL_IPV6_FIRST: ClusterFamilies = ClusterFamilies { primary: Family::V6, dual: true };
 
-const NOT_DUAL: &str = "spec.ipFamilyPolicy: Invalid value: \"RequireDualStack\": \
+const NOT_DUAL_STACK_ERROR: &str = "spec.ipFamilyPolicy: Invalid value: \"RequireDualStack\": \
                         this cluster is not configured for dual-stack services";
-const TWO_FAMILIES: &str = "spec.ipFamilyPolicy: Invalid value: \"SingleStack\": \
+const TWO_FAMILIES_ERROR: &str = "spec.ipFamilyPolicy: Invalid value: \"SingleStack\": \
     must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified";
-const TWO_IPS: &str = "spec.ipFamilyPolicy: Invalid value: \"SingleStack\": \
+const TWO_IPS_ERROR: &str = "spec.ipFamilyPolicy: Invalid value: \"SingleStack\": \
     must be 'RequireDualStack' or 'PreferDualStack' when multiple cluster IPs are specified";
 
 fn spec(mut value: Value) -> ServiceSpec {
@@ -48,12 +48,12 @@ fn outcome(new: Value, old: Option<Value>, cluster: ClusterFamilies) -> String {
 #[case(json!({}), "SingleStack IPv4")]
 #[case(json!({"ipFamilies": []}), "SingleStack IPv4")]
 #[case(json!({"ipFamilies": ["IPv6"]}), "SingleStack IPv6")]
-#[case(json!({"ipFamilies": ["IPv6", "IPv4"]}), TWO_FAMILIES)]
+#[case(json!({"ipFamilies": ["IPv6", "IPv4"]}), TWO_FAMILIES_ERROR)]
 #[case(json!({"ipFamilyPolicy": "PreferDualStack"}), "PreferDualStack IPv4,IPv6")]
 #[case(json!({"ipFamilyPolicy": "RequireDualStack", "ipFamilies": ["IPv6"]}), "RequireDualStack IPv6,IPv4")]
 #[case(json!({"clusterIP": "fd00::1"}), "SingleStack IPv6 fd00::1")]
 #[case(json!({"clusterIP": "fd00::1", "ipFamilyPolicy": "PreferDualStack"}), "PreferDualStack IPv6,IPv4 fd00::1")]
-#[case(json!({"clusterIPs": ["10.0.0.1", "fd00::1"]}), TWO_IPS)]
+#[case(json!({"clusterIPs": ["10.0.0.1", "fd00::1"]}), TWO_IPS_ERROR)]
 #[case(
     json!({"clusterIPs": ["fd00::1", "10.0.0.1"], "ipFamilyPolicy": "RequireDualStack"}),
     "RequireDualStack IPv6,IPv4 fd00::1,10.0.0.1"
@@ -82,15 +82,15 @@ fn outcome(new: Value, old: Option<Value>, cluster: ClusterFamilies) -> String {
      supported values: \"PreferDualStack\", \"RequireDualStack\", \"SingleStack\""
 )]
 fn create_on_a_dual_stack_cluster(#[case] new: Value, #[case] expected: &str) {
-    assert_eq!(outcome(new, None, V46), expected);
+    assert_eq!(outcome(new, None, DUAL_IPV4_FIRST), expected);
 }
 
 #[rstest]
 #[case(json!({}), "SingleStack IPv4")]
 #[case(json!({"ipFamilyPolicy": "PreferDualStack"}), "PreferDualStack IPv4")]
-#[case(json!({"ipFamilyPolicy": "RequireDualStack"}), NOT_DUAL)]
+#[case(json!({"ipFamilyPolicy": "RequireDualStack"}), NOT_DUAL_STACK_ERROR)]
 #[case(json!({"ipFamilies": ["IPv6"]}), "spec.ipFamilies[0]: Invalid value: \"IPv6\": not configured on this cluster")]
-#[case(json!({"ipFamilies": ["IPv4", "IPv6"]}), TWO_FAMILIES)]
+#[case(json!({"ipFamilies": ["IPv4", "IPv6"]}), TWO_FAMILIES_ERROR)]
 #[case(
     json!({"ipFamilies": ["IPv6", "IPv4"], "ipFamilyPolicy": "PreferDualStack"}),
     "spec.ipFamilies[0]: Invalid value: \"IPv6\": not configured on this cluster"
@@ -109,7 +109,7 @@ fn create_on_a_dual_stack_cluster(#[case] new: Value, #[case] expected: &str) {
     json!({"clusterIP": "None", "ipFamilies": ["IPv6"], "ipFamilyPolicy": "SingleStack"}),
     "SingleStack IPv6 None"
 )]
-#[case(json!({"clusterIP": "None", "selector": {"a": "b"}, "ipFamilyPolicy": "RequireDualStack"}), NOT_DUAL)]
+#[case(json!({"clusterIP": "None", "selector": {"a": "b"}, "ipFamilyPolicy": "RequireDualStack"}), NOT_DUAL_STACK_ERROR)]
 fn create_on_a_single_stack_cluster(#[case] new: Value, #[case] expected: &str) {
     assert_eq!(outcome(new, None, V4), expected);
 }
@@ -118,17 +118,17 @@ fn create_on_a_single_stack_cluster(#[case] new: Value, #[case] expected: &str) 
 #[case(
     json!({"ipFamilyPolicy": "RequireDualStack", "ipFamilies": ["IPv4"]}),
     V6,
-    format!("[{NOT_DUAL}, spec.ipFamilies[0]: Invalid value: \"IPv4\": not configured on this cluster]")
+    format!("[{NOT_DUAL_STACK_ERROR}, spec.ipFamilies[0]: Invalid value: \"IPv4\": not configured on this cluster]")
 )]
 #[case(
     json!({"clusterIPs": ["fd00::1", "10.0.0.1"]}),
     V4,
-    format!("[{TWO_IPS}, spec.clusterIPs[0]: Invalid value: [\"fd00::1\",\"10.0.0.1\"]: IPv6 is not configured on this cluster]")
+    format!("[{TWO_IPS_ERROR}, spec.clusterIPs[0]: Invalid value: [\"fd00::1\",\"10.0.0.1\"]: IPv6 is not configured on this cluster]")
 )]
 #[case(
     json!({"clusterIPs": ["10.0.0.1", "fd00::1"], "ipFamilies": ["IPv4", "IPv6"]}),
-    V46,
-    format!("[{TWO_IPS}, {TWO_FAMILIES}]")
+    DUAL_IPV4_FIRST,
+    format!("[{TWO_IPS_ERROR}, {TWO_FAMILIES_ERROR}]")
 )]
 fn create_reports_errors_in_upstreams_order(
     #[case] new: Value,
@@ -143,14 +143,14 @@ fn create_reports_errors_in_upstreams_order(
 #[case(json!({"ipFamilyPolicy": "PreferDualStack"}), "PreferDualStack IPv6,IPv4")]
 #[case(json!({"clusterIP": "None"}), "RequireDualStack IPv6,IPv4 None")]
 fn create_defaults_to_the_family_of_the_first_range(#[case] new: Value, #[case] expected: &str) {
-    assert_eq!(outcome(new, None, V64), expected);
+    assert_eq!(outcome(new, None, DUAL_IPV6_FIRST), expected);
 }
 
-fn single() -> Value {
+fn single_stack_spec() -> Value {
     json!({"type": "ClusterIP", "clusterIP": "10.0.0.1", "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack"})
 }
 
-fn dual(policy: &str) -> Value {
+fn dual_stack_spec(policy: &str) -> Value {
     json!({
         "type": "ClusterIP", "clusterIPs": ["10.0.0.1", "fd00::1"],
         "ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": policy,
@@ -158,7 +158,7 @@ fn dual(policy: &str) -> Value {
 }
 
 /// `base` with some fields replaced; `null` removes a field.
-fn with(mut base: Value, change: Value) -> Value {
+fn with_fields(mut base: Value, change: Value) -> Value {
     for (field, value) in change.as_object().unwrap() {
         base[field] = value.clone();
     }
@@ -166,20 +166,20 @@ fn with(mut base: Value, change: Value) -> Value {
 }
 
 #[rstest]
-#[case(json!({"ipFamilyPolicy": "PreferDualStack"}), V46, "PreferDualStack IPv4,IPv6 10.0.0.1")]
+#[case(json!({"ipFamilyPolicy": "PreferDualStack"}), DUAL_IPV4_FIRST, "PreferDualStack IPv4,IPv6 10.0.0.1")]
 #[case(json!({"ipFamilyPolicy": "PreferDualStack"}), V4, "PreferDualStack IPv4 10.0.0.1")]
-#[case(json!({"ipFamilyPolicy": "RequireDualStack"}), V4, NOT_DUAL)]
-#[case(json!({"ipFamilyPolicy": null, "ipFamilies": null}), V46, "SingleStack IPv4 10.0.0.1")]
-#[case(json!({"ipFamilies": ["IPv4", "IPv6"]}), V46, TWO_FAMILIES)]
-#[case(json!({"clusterIPs": ["10.0.0.1", "fd00::9"]}), V46, TWO_IPS)]
+#[case(json!({"ipFamilyPolicy": "RequireDualStack"}), V4, NOT_DUAL_STACK_ERROR)]
+#[case(json!({"ipFamilyPolicy": null, "ipFamilies": null}), DUAL_IPV4_FIRST, "SingleStack IPv4 10.0.0.1")]
+#[case(json!({"ipFamilies": ["IPv4", "IPv6"]}), DUAL_IPV4_FIRST, TWO_FAMILIES_ERROR)]
+#[case(json!({"clusterIPs": ["10.0.0.1", "fd00::9"]}), DUAL_IPV4_FIRST, TWO_IPS_ERROR)]
 #[case(
     json!({"clusterIPs": ["10.0.0.1", "fd00::9"], "ipFamilyPolicy": "RequireDualStack", "ipFamilies": null}),
-    V46,
+    DUAL_IPV4_FIRST,
     "RequireDualStack IPv4,IPv6 10.0.0.1,fd00::9"
 )]
 #[case(
     json!({"ipFamilies": ["IPv6"]}),
-    V46,
+    DUAL_IPV4_FIRST,
     "spec.clusterIPs[0]: Invalid value: \"10.0.0.1\": expected an IPv6 value as indicated by `ipFamilies[0]`"
 )]
 fn update_of_a_single_stack_service(
@@ -187,12 +187,15 @@ fn update_of_a_single_stack_service(
     #[case] cluster: ClusterFamilies,
     #[case] expected: &str,
 ) {
-    assert_eq!(outcome(with(single(), change), Some(single()), cluster), expected);
+    assert_eq!(
+        outcome(with_fields(single_stack_spec(), change), Some(single_stack_spec()), cluster),
+        expected
+    );
 }
 
-const KEEPS_IP: &str = "spec.ipFamilyPolicy: Invalid value: \"RequireDualStack\": \
+const RELEASE_IP_ERROR: &str = "spec.ipFamilyPolicy: Invalid value: \"RequireDualStack\": \
                         must be 'SingleStack' to release the secondary cluster IP";
-const KEEPS_FAMILY: &str = "spec.ipFamilyPolicy: Invalid value: \"RequireDualStack\": \
+const RELEASE_FAMILY_ERROR: &str = "spec.ipFamilyPolicy: Invalid value: \"RequireDualStack\": \
                             must be 'SingleStack' to release the secondary IP family";
 
 #[rstest]
@@ -200,29 +203,32 @@ const KEEPS_FAMILY: &str = "spec.ipFamilyPolicy: Invalid value: \"RequireDualSta
 #[case(json!({"ipFamilyPolicy": "SingleStack", "ipFamilies": null}), "SingleStack IPv4 10.0.0.1")]
 #[case(json!({"ipFamilyPolicy": "SingleStack", "clusterIPs": ["10.0.0.1"]}), "SingleStack IPv4 10.0.0.1")]
 #[case(json!({"ipFamilyPolicy": "SingleStack", "ipFamilies": ["IPv4"]}), "SingleStack IPv4 10.0.0.1")]
-#[case(json!({"clusterIPs": ["10.0.0.1"]}), KEEPS_IP)]
-#[case(json!({"ipFamilies": ["IPv4"], "ipFamilyPolicy": null}), KEEPS_FAMILY)]
+#[case(json!({"clusterIPs": ["10.0.0.1"]}), RELEASE_IP_ERROR)]
+#[case(json!({"ipFamilies": ["IPv4"], "ipFamilyPolicy": null}), RELEASE_FAMILY_ERROR)]
 #[case(json!({"ipFamilyPolicy": "PreferDualStack"}), "PreferDualStack IPv4,IPv6 10.0.0.1,fd00::1")]
 fn update_of_a_dual_stack_service(#[case] change: Value, #[case] expected: &str) {
-    let old = dual("RequireDualStack");
-    assert_eq!(outcome(with(old.clone(), change), Some(old), V46), expected);
+    let old = dual_stack_spec("RequireDualStack");
+    assert_eq!(outcome(with_fields(old.clone(), change), Some(old), DUAL_IPV4_FIRST), expected);
 }
 
 #[test]
 fn update_that_shortens_both_lists_gets_two_errors() {
-    let old = dual("RequireDualStack");
-    let new = with(old.clone(), json!({"clusterIPs": ["10.0.0.1"], "ipFamilies": ["IPv4"]}));
-    assert_eq!(outcome(new, Some(old), V46), format!("[{KEEPS_IP}, {KEEPS_FAMILY}]"));
+    let old = dual_stack_spec("RequireDualStack");
+    let new = with_fields(old.clone(), json!({"clusterIPs": ["10.0.0.1"], "ipFamilies": ["IPv4"]}));
+    assert_eq!(
+        outcome(new, Some(old), DUAL_IPV4_FIRST),
+        format!("[{RELEASE_IP_ERROR}, {RELEASE_FAMILY_ERROR}]")
+    );
 }
 
 #[test]
 fn update_does_not_convert_an_unchanged_prefer_dual_stack_service() {
-    let old = with(single(), json!({"ipFamilyPolicy": "PreferDualStack"}));
-    assert_eq!(outcome(old.clone(), Some(old.clone()), V46), "PreferDualStack IPv4 10.0.0.1");
-    let dual = dual("PreferDualStack");
+    let old = with_fields(single_stack_spec(), json!({"ipFamilyPolicy": "PreferDualStack"}));
+    assert_eq!(outcome(old.clone(), Some(old.clone()), DUAL_IPV4_FIRST), "PreferDualStack IPv4 10.0.0.1");
+    let dual = dual_stack_spec("PreferDualStack");
     assert_eq!(outcome(dual.clone(), Some(dual), V4), "PreferDualStack IPv4,IPv6 10.0.0.1,fd00::1");
-    let other_type = with(old.clone(), json!({"type": "NodePort"}));
-    assert_eq!(outcome(other_type, Some(old), V46), "PreferDualStack IPv4,IPv6 10.0.0.1");
+    let other_type = with_fields(old.clone(), json!({"type": "NodePort"}));
+    assert_eq!(outcome(other_type, Some(old), DUAL_IPV4_FIRST), "PreferDualStack IPv4,IPv6 10.0.0.1");
 }
 
 #[rstest]
@@ -231,7 +237,7 @@ fn update_does_not_convert_an_unchanged_prefer_dual_stack_service() {
 #[case(json!({}), "SingleStack IPv4")]
 fn update_of_an_external_name(#[case] new: Value, #[case] expected: &str) {
     let old = json!({"type": "ExternalName", "externalName": "x.y"});
-    assert_eq!(outcome(new, Some(old), V46), expected);
+    assert_eq!(outcome(new, Some(old), DUAL_IPV4_FIRST), expected);
 }
 
 #[rstest]
@@ -239,7 +245,7 @@ fn update_of_an_external_name(#[case] new: Value, #[case] expected: &str) {
 #[case(json!({"ipFamilyPolicy": "SingleStack"}), "SingleStack IPv6")]
 fn update_keeps_the_primary_family_of_a_pending_service(#[case] new: Value, #[case] expected: &str) {
     let old = json!({"ipFamilies": ["IPv6", "IPv4"], "ipFamilyPolicy": "RequireDualStack"});
-    assert_eq!(outcome(new, Some(old), V46), expected);
+    assert_eq!(outcome(new, Some(old), DUAL_IPV4_FIRST), expected);
 }
 
 #[test]
@@ -248,6 +254,6 @@ fn update_may_change_the_family_of_a_headless_service() {
         "type": "ClusterIP", "clusterIP": "None", "selector": {"a": "b"},
         "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack",
     });
-    let new = with(old.clone(), json!({"ipFamilies": ["IPv6"]}));
-    assert_eq!(outcome(new, Some(old), V46), "SingleStack IPv6 None");
+    let new = with_fields(old.clone(), json!({"ipFamilies": ["IPv6"]}));
+    assert_eq!(outcome(new, Some(old), DUAL_IPV4_FIRST), "SingleStack IPv6 None");
 }

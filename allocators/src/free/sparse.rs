@@ -16,14 +16,14 @@ pub(crate) struct Sparse {
     /// The numbers in ascending order, within each block and from one block to the next. No block is empty.
     blocks: Vec<Vec<u64>>,
     /// The first number of each block.
-    firsts: Vec<u64>,
+    first_numbers: Vec<u64>,
     /// The length of each block.
     lengths: Fenwick,
 }
 
 impl Sparse {
     pub(crate) fn new() -> Self {
-        Self { blocks: Vec::new(), firsts: Vec::new(), lengths: Fenwick::new(std::iter::empty()) }
+        Self { blocks: Vec::new(), first_numbers: Vec::new(), lengths: Fenwick::new(std::iter::empty()) }
     }
 
     pub(crate) fn contains(&self, n: u64) -> bool {
@@ -35,10 +35,10 @@ impl Sparse {
             // `n` is smaller than every taken number, so it goes first.
             if self.blocks.is_empty() {
                 self.blocks.push(Vec::with_capacity(BLOCK_MAX));
-                self.firsts.push(n);
-                self.recount();
+                self.first_numbers.push(n);
+                self.rebuild_lengths();
             }
-            self.firsts[0] = n;
+            self.first_numbers[0] = n;
             self.insert_at(0, 0, n);
             return true;
         };
@@ -56,12 +56,12 @@ impl Sparse {
         let Ok(position) = self.blocks[block].binary_search(&n) else { return false };
         self.blocks[block].remove(position);
         if let Some(&first) = self.blocks[block].first() {
-            self.firsts[block] = first;
+            self.first_numbers[block] = first;
             self.lengths.decrement(block);
         } else {
             self.blocks.remove(block);
-            self.firsts.remove(block);
-            self.recount();
+            self.first_numbers.remove(block);
+            self.rebuild_lengths();
         }
         self.merge_with_next(block);
         true
@@ -76,14 +76,14 @@ impl Sparse {
 
     /// The `k`-th free number, counted from 0.
     pub(crate) fn select_free(&self, k: u64) -> u64 {
-        if self.firsts.first().is_none_or(|&first| first > k) {
+        if self.first_numbers.first().is_none_or(|&first| first > k) {
             return k;
         }
         // Whether the taken number `n` comes before the result, given how many taken numbers are below `n`.
         let precedes_result = |n: u64, taken_below: u64| n - taken_below <= k;
         // Find the last block that starts before the result.
         let (block, in_earlier_blocks) = self.lengths.longest_prefix(|block, taken_below| {
-            self.firsts.get(block).is_some_and(|&first| precedes_result(first, taken_below))
+            self.first_numbers.get(block).is_some_and(|&first| precedes_result(first, taken_below))
         });
         let numbers = &self.blocks[block];
         let in_block =
@@ -99,13 +99,13 @@ impl Sparse {
     pub(crate) fn heap_bytes(&self) -> usize {
         self.blocks.capacity() * size_of::<Vec<u64>>()
             + self.blocks.iter().map(|block| block.capacity() * size_of::<u64>()).sum::<usize>()
-            + self.firsts.capacity() * size_of::<u64>()
+            + self.first_numbers.capacity() * size_of::<u64>()
             + self.lengths.heap_bytes()
     }
 
     /// The block in which `n` belongs, or `None` if `n` is smaller than every taken number.
     fn block_of(&self, n: u64) -> Option<usize> {
-        self.firsts.partition_point(|&first| first <= n).checked_sub(1)
+        self.first_numbers.partition_point(|&first| first <= n).checked_sub(1)
     }
 
     /// Inserts `n` into a block, and splits the block if it becomes too long.
@@ -117,9 +117,9 @@ impl Sparse {
         }
         let mut right = Vec::with_capacity(BLOCK_MAX + 1);
         right.extend(self.blocks[block].drain(BLOCK_MAX / 2..));
-        self.firsts.insert(block + 1, right[0]);
+        self.first_numbers.insert(block + 1, right[0]);
         self.blocks.insert(block + 1, right);
-        self.recount();
+        self.rebuild_lengths();
     }
 
     /// Merges a block with the next one if both have become short.
@@ -130,13 +130,13 @@ impl Sparse {
             return;
         }
         let right = self.blocks.remove(block + 1);
-        self.firsts.remove(block + 1);
+        self.first_numbers.remove(block + 1);
         self.blocks[block].extend(right);
-        self.recount();
+        self.rebuild_lengths();
     }
 
     /// Rebuilds the tree of block lengths, which is necessary whenever the number of blocks changes.
-    fn recount(&mut self) {
+    fn rebuild_lengths(&mut self) {
         self.lengths = Fenwick::new(self.blocks.iter().map(|block| block.len() as u64));
     }
 }

@@ -58,12 +58,12 @@ fn check(set: &FreeSet, model: &BTreeSet<u64>) -> Result<(), TestCaseError> {
     prop_assert!(set.iter().eq(model.iter().copied()));
     let taken: Vec<u64> = model.iter().copied().collect();
     for n in sample_points(model, set.universe()) {
-        let below = taken.partition_point(|&x| x < n) as u64;
+        let taken_below = taken.partition_point(|&x| x < n) as u64;
         prop_assert_eq!(set.contains(n), model.contains(&n));
-        prop_assert_eq!(set.taken_rank(n), below);
-        prop_assert_eq!(set.free_rank(n), n - below);
+        prop_assert_eq!(set.taken_rank(n), taken_below);
+        prop_assert_eq!(set.free_rank(n), n - taken_below);
         if !model.contains(&n) {
-            prop_assert_eq!(set.select_free(n - below), Some(n));
+            prop_assert_eq!(set.select_free(n - taken_below), Some(n));
         }
     }
     prop_assert_eq!(set.select_free(set.free()), None);
@@ -92,8 +92,8 @@ proptest! {
                         prop_assert_eq!(set.remove(n), model.remove(&n));
                     }
                 }
-                Step::TakeNth(part) => {
-                    let k = u64::try_from((u128::from(set.free()) * u128::from(part)) >> 32).unwrap();
+                Step::TakeNth(fraction) => {
+                    let k = u64::try_from((u128::from(set.free()) * u128::from(fraction)) >> 32).unwrap();
                     if let Some(n) = set.select_free(k) {
                         prop_assert!(model.insert(n), "{n} was not free");
                         prop_assert!(set.insert(n));

@@ -17,7 +17,8 @@ impl AddressLedger {
         let (ready, mut others): (Vec<_>, Vec<_>) =
             self.space(family).ranges().iter().partition(|range| range.is_ready());
         others.extend(self.space(prefix::other(family)).ranges());
-        let describe = |ranges: &[&ServiceRange]| list(ranges.iter().map(|range| self.describe_usage(range)));
+        let describe =
+            |ranges: &[&ServiceRange]| join_truncated(ranges.iter().map(|range| self.describe_usage(range)));
 
         let ready = if ready.is_empty() { format!("no {family} range is ready") } else { describe(&ready) };
         let others =
@@ -39,7 +40,10 @@ impl AddressLedger {
         if space.ready_prefixes().count() < 2 {
             return String::new();
         }
-        format!("; usable ranges: {}", list(space.ready_prefixes().map(|prefix| prefix.to_string())))
+        format!(
+            "; usable ranges: {}",
+            join_truncated(space.ready_prefixes().map(|prefix| prefix.to_string()))
+        )
     }
 
     /// For example, `10.96.0.0/30 (ServiceCIDR kubernetes) has 2 of 2 addresses allocated`.
@@ -59,7 +63,7 @@ impl AddressLedger {
 }
 
 /// Joins the first few items with commas, and counts the rest.
-fn list(mut items: impl Iterator<Item = String>) -> String {
+fn join_truncated(mut items: impl Iterator<Item = String>) -> String {
     let mut listed: Vec<String> = items.by_ref().take(MAX_LISTED).collect();
     let more = items.count();
     if more > 0 {

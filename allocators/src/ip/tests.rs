@@ -112,10 +112,13 @@ fn choose_is_uniform(#[case] cidrs: &[&str]) {
     }
     let expected = f64::from(draws) / f64::from(u32::try_from(counts.len()).unwrap());
     let chi_square: f64 = counts.values().map(|&n| (f64::from(n) - expected).powi(2) / expected).sum();
-    let freedom = f64::from(u32::try_from(counts.len() - 1).unwrap());
+    let degrees_of_freedom = f64::from(u32::try_from(counts.len() - 1).unwrap());
     assert!(counts.len() > 100, "only {} addresses were ever chosen", counts.len());
-    // The statistic has the mean `freedom` and the variance `2 * freedom`. This allows four standard deviations.
-    assert!(chi_square < freedom + 4.0 * (2.0 * freedom).sqrt(), "chi-square {chi_square} for {freedom}");
+    // The statistic has the mean `degrees_of_freedom`, and its variance is twice that. This allows four standard deviations.
+    assert!(
+        chi_square < degrees_of_freedom + 4.0 * (2.0 * degrees_of_freedom).sqrt(),
+        "chi-square {chi_square} for {degrees_of_freedom}"
+    );
 }
 
 #[test]
@@ -141,10 +144,10 @@ fn usage_counts_an_address_in_each_overlapping_range() {
 }
 
 #[test]
-fn choose_spares_a_lower_band_that_another_range_overlaps() {
+fn choose_uses_a_lower_band_last_even_if_it_overlaps_an_upper_band() {
     let mut ledger = ledger(&[("wide", &["10.0.0.0/24"]), ("narrow", &["10.0.0.128/25"])]);
     let mut rng = rng();
-    let lower = |a: &IpAddr| {
+    let is_in_lower_band = |a: &IpAddr| {
         ["10.0.0.0/24", "10.0.0.128/25"].iter().any(|c| {
             let prefix: ServicePrefix = c.parse().unwrap();
             prefix.offset(*a).is_some_and(|o| o < address_band(prefix.size()))
@@ -156,8 +159,8 @@ fn choose_spares_a_lower_band_that_another_range_overlaps() {
     })
     .collect();
     assert_eq!(order.len(), 254);
-    assert_eq!(order.iter().position(lower), Some(254 - 32));
-    assert!(order[254 - 32..].iter().all(lower));
+    assert_eq!(order.iter().position(is_in_lower_band), Some(254 - 32));
+    assert!(order[254 - 32..].iter().all(is_in_lower_band));
 }
 
 #[rstest]
@@ -281,7 +284,7 @@ fn dry_run_ignores_allocated_addresses() {
 #[case(service_cidr(Some("True"), false), RangeState::Ready)]
 #[case(service_cidr(Some("False"), false), RangeState::NotReady)]
 #[case(service_cidr(Some("True"), true), RangeState::Deleting)]
-fn range_state_follows_the_condition_and_the_deletion(
+fn range_state_depends_on_the_ready_condition_and_the_deletion_timestamp(
     #[case] cidr: ServiceCIDR,
     #[case] expected: RangeState,
 ) {

@@ -14,7 +14,7 @@ use service_api::crds::nodeport::port_of;
 use crate::families::ClusterFamilies;
 use crate::ip::references::AddressReferences;
 use crate::plan::Allocations;
-use crate::pools::{Freed, PoolFault, Pools, Seconds, Value};
+use crate::pools::{PoolFault, Pools, Release, Seconds, Value};
 use crate::port::PortLedger;
 use crate::port::references::PortReferences;
 use crate::prefix::PrefixError;
@@ -115,7 +115,7 @@ impl AllocationTracker {
         for address in before.iter().filter(|address| !after.contains(address)) {
             self.address_references.remove_service(*address, service);
             if self.services_with(*address).is_empty() {
-                self.start_cool_down(Value::Address(*address), Freed::by(service, now));
+                self.start_cool_down(Value::Address(*address), Release::by(service, now));
             }
             self.sync_address(*address, || None, now);
         }
@@ -142,7 +142,7 @@ impl AllocationTracker {
                 self.ensure_cool_down(Value::Address(address), last_owner(), now);
             }
         }
-        self.pools.follow(Value::Address(address), &self.ledger);
+        self.pools.sync_availability(Value::Address(address), &self.ledger);
     }
 
     /// Records that the ports of a Service changed from `old` to `new`. `None` stands for a Service that does not exist. Use
@@ -153,7 +153,10 @@ impl AllocationTracker {
         for port in &plan.release_ports {
             self.port_references.set_service(&mut self.ledger.ports, *port, &plan.service, None);
             if self.ledger.ports.holders(*port).iter().all(|holder| holder.owner == plan.service) {
-                self.start_cool_down(Value::Port(*port), Freed::by(&plan.service, now).on_port(old, *port));
+                self.start_cool_down(
+                    Value::Port(*port),
+                    Release::by(&plan.service, now).with_port_use(old, *port),
+                );
             }
         }
         for claim in &plan.take_ports {
@@ -183,7 +186,7 @@ impl AllocationTracker {
     pub fn remove_port_without_cool_down(&mut self, name: &str) {
         let Some(port) = port_of(name) else { return };
         self.port_references.remove_object(&mut self.ledger.ports, name);
-        self.pools.follow(Value::Port(port), &self.ledger);
+        self.pools.sync_availability(Value::Port(port), &self.ledger);
     }
 
     /// Applies a change of the NodePort `name`, and updates the pools.
@@ -199,7 +202,7 @@ impl AllocationTracker {
         if !self.ledger.ports.contains(port) {
             self.ensure_cool_down(Value::Port(port), owner, now);
         }
-        self.pools.follow(Value::Port(port), &self.ledger);
+        self.pools.sync_availability(Value::Port(port), &self.ledger);
     }
 
     /// Adds or updates a ServiceCIDR.
@@ -256,10 +259,10 @@ impl AllocationTracker {
         self.pools = pools;
     }
 
-    fn start_cool_down(&mut self, value: Value, freed: Freed) {
-        self.pools.advance(freed.at, &self.ledger);
-        self.pools.cool(value, freed);
-        self.pools.follow(value, &self.ledger);
+    fn start_cool_down(&mut self, value: Value, release: Release) {
+        self.pools.advance(release.at, &self.ledger);
+        self.pools.record_release(value, release);
+        self.pools.sync_availability(value, &self.ledger);
     }
 
     /// Starts the cool-down when an IPAddress or NodePort is deleted, unless the deletion of its Service has already started the cool-down.
@@ -267,7 +270,7 @@ impl AllocationTracker {
         if let Some(owner) = owner
             && self.pools.last_owner(value).is_none()
         {
-            self.start_cool_down(value, Freed::by(&owner, now));
+            self.start_cool_down(value, Release::by(&owner, now));
         }
     }
 }

@@ -18,7 +18,7 @@ fn tracker() -> AllocationTracker {
 }
 
 #[test]
-fn pool_usage_counts_values_from_before_and_after_the_pool() {
+fn pool_usage_counts_values_allocated_before_and_after_the_pool_was_created() {
     let mut tracker = tracker();
     tracker.set_address("10.96.0.20", 0);
     let pool = json!({"metadata": {"name": "p"}, "spec": {
@@ -51,7 +51,7 @@ fn pool_usage_counts_values_from_before_and_after_the_pool() {
 }
 
 #[test]
-fn set_pool_restores_cool_downs_from_its_status() {
+fn set_pool_restores_cool_downs_from_the_status_of_the_pool() {
     let mut pool: crds::ServicePool = serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": {
         "addresses": ["10.96.0.16/28"], "nodePorts": [{"firstPort": 30000, "lastPort": 30004}],
         "coolDownSeconds": 60}}))

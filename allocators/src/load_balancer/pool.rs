@@ -48,7 +48,7 @@ impl AnyOf {
     }
 
     /// Whether an object is listed in `names` or matches a selector. If there are neither names nor selectors, every object matches.
-    fn matches_or_names(&self, names: &[String], name: &str, labels: &Labels) -> bool {
+    fn matches_name_or_labels(&self, names: &[String], name: &str, labels: &Labels) -> bool {
         names.iter().any(|named| named == name)
             || ((names.is_empty() || self.0.is_some()) && self.matches(labels))
     }
@@ -144,14 +144,14 @@ impl fmt::Display for Pool {
 impl Pool {
     /// The pools of these objects, in order of precedence: LoadBalancerPools, then IPAddressPools.
     pub fn all<'a>(
-        own: impl IntoIterator<Item = &'a LoadBalancerPool>,
+        load_balancer_pools: impl IntoIterator<Item = &'a LoadBalancerPool>,
         metallb: impl IntoIterator<Item = &'a IPAddressPool>,
         advertisements: impl IntoIterator<Item = &'a L2Advertisement>,
     ) -> Vec<Self> {
         let advertisements: Vec<_> = advertisements.into_iter().collect();
         let metallb = metallb.into_iter().map(|object| Self::from_metallb(object, &advertisements));
         let mut pools: Vec<Self> =
-            own.into_iter().map(Self::from_load_balancer_pool).chain(metallb).collect();
+            load_balancer_pools.into_iter().map(Self::from_load_balancer_pool).chain(metallb).collect();
         pools.sort_by(|a, b| (a.kind, a.rank, &a.name).cmp(&(b.kind, b.rank, &b.name)));
         pools
     }
@@ -200,7 +200,7 @@ impl Pool {
             let advertisement_name = metadata.name.as_deref().unwrap_or_default();
             let field = format!("ipAddressPoolSelectors of L2Advertisement {advertisement_name}");
             let pools = AnyOf::new(&field, &spec.ip_address_pool_selectors, &mut faults);
-            if pools.matches_or_names(&spec.ip_address_pools, &name, &labels) {
+            if pools.matches_name_or_labels(&spec.ip_address_pools, &name, &labels) {
                 advertisements.push(Advertisement::of(advertisement_name, spec, &mut faults));
             }
         }
@@ -240,7 +240,7 @@ impl Pool {
 
     /// Whether a Service with these labels may use the pool.
     pub(super) fn selects(&self, namespace: &str, namespace_labels: &Labels, labels: &Labels) -> bool {
-        self.namespaces.matches_or_names(&self.namespace_names, namespace, namespace_labels)
+        self.namespaces.matches_name_or_labels(&self.namespace_names, namespace, namespace_labels)
             && self.services.matches(labels)
     }
 }

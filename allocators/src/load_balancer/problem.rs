@@ -59,7 +59,7 @@ impl Problem {
     }
 
     /// Appends the first invalid entry or selector of these pools to the message, because that mistake may be the real cause.
-    pub(super) fn with_fault_of<'a>(mut self, pools: impl IntoIterator<Item = &'a Pool>) -> Self {
+    pub(super) fn with_first_fault_of<'a>(mut self, pools: impl IntoIterator<Item = &'a Pool>) -> Self {
         if let Some((pool, fault)) = pools.into_iter().find_map(|pool| Some((pool, pool.faults.first()?))) {
             self.message = format!("{}. Correct {pool}: {fault}", self.message);
         }

@@ -29,14 +29,14 @@ pub const POOL_RECORDS: [&str; 3] = [
     "metallb.universe.tf/ip-allocated-from-pool",
 ];
 // Each of these lists has our annotation, and then the two spellings of MetalLB's annotation.
-const ADDRESSES: [&str; 3] = [
+const ADDRESS_ANNOTATIONS: [&str; 3] = [
     "service-control-plane.io/load-balancer-ips",
     "metallb.io/loadBalancerIPs",
     "metallb.universe.tf/loadBalancerIPs",
 ];
-const POOL: [&str; 3] =
+const POOL_ANNOTATIONS: [&str; 3] =
     ["service-control-plane.io/address-pool", "metallb.io/address-pool", "metallb.universe.tf/address-pool"];
-const SHARING_KEY: [&str; 3] = [
+const SHARING_KEY_ANNOTATIONS: [&str; 3] = [
     "service-control-plane.io/allow-shared-ip",
     "metallb.io/allow-shared-ip",
     "metallb.universe.tf/allow-shared-ip",
@@ -126,7 +126,7 @@ impl<'a> Request<'a> {
     pub(super) fn of(service: &'a Service) -> Result<Self, RequestError> {
         let spec = spec_of(service);
         let field = spec.load_balancer_ip.as_deref().filter(|text| !text.is_empty());
-        let text = match (field, annotation(service, ADDRESSES)) {
+        let text = match (field, annotation(service, ADDRESS_ANNOTATIONS)) {
             (Some(_), Some(_)) => return Err(RequestError::FieldAndAnnotation),
             (field, annotation) => field.or(annotation),
         };
@@ -151,7 +151,7 @@ impl<'a> Request<'a> {
             families: families.unwrap_or_else(|| vec![Family::V4]),
             needs_all_families: spec.ip_family_policy.as_deref() != Some("PreferDualStack"),
             addresses,
-            pool: annotation(service, POOL),
+            pool: annotation(service, POOL_ANNOTATIONS),
         })
     }
 
@@ -175,7 +175,7 @@ impl Sharing {
         let spec = spec_of(service);
         let is_local = spec.external_traffic_policy.as_deref() == Some("Local");
         Self {
-            key: annotation(service, SHARING_KEY).map(str::to_owned),
+            key: annotation(service, SHARING_KEY_ANNOTATIONS).map(str::to_owned),
             ports: ports(spec)
                 .iter()
                 .map(|port| (port.port, port.protocol.as_deref().unwrap_or("TCP").to_owned()))
@@ -190,7 +190,7 @@ impl Sharing {
             return Some(format!("both use port {port}/{protocol}"));
         }
         match (&self.local_selector, &other.local_selector) {
-            (own, others) if own == others => None,
+            (own_selector, other_selector) if own_selector == other_selector => None,
             (Some(_), Some(_)) => Some(
                 "with externalTrafficPolicy: Local their selectors must be identical, because one node answers for both"
                     .to_owned(),

@@ -11,7 +11,7 @@ fn objects<T: DeserializeOwned>(specs: &Json) -> Vec<T> {
     specs.as_object().unwrap().iter().map(|entry| serde_json::from_value(object(entry)).unwrap()).collect()
 }
 
-fn own_pools(specs: &Json) -> Vec<Pool> {
+fn load_balancer_pools(specs: &Json) -> Vec<Pool> {
     Pool::all(&objects::<LoadBalancerPool>(specs), [], [])
 }
 
@@ -87,7 +87,7 @@ fn parse_accepts_only_announceable_ranges(#[case] text: &str, #[case] expected: 
 #[case(json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "PreferDualStack", "metallb.io/address-pool": "team"}), "10.0.1.1")]
 #[case(json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "RequireDualStack", "metallb.io/address-pool": "team"}), "NoPool")]
 fn plan_follows_the_request_of_a_new_service(#[case] fields: Json, #[case] expected: &str) {
-    let mut allocator = allocator_with(own_pools(&json!({
+    let mut allocator = allocator_with(load_balancer_pools(&json!({
         "any": {"addresses": ["10.0.0.0/24", "fd00::/48"]},
         "team": {"addresses": ["10.0.1.0/24"], "priority": 1, "namespaceSelector": {"matchLabels": {"team": "a"}}},
         "manual": {"addresses": ["10.0.2.0/24"], "priority": 2, "autoAssign": false},
@@ -97,13 +97,17 @@ fn plan_follows_the_request_of_a_new_service(#[case] fields: Json, #[case] expec
 }
 
 #[test]
-fn plan_chooses_subnet_edges_and_requested_addresses_last_and_excluded_ones_never() {
+fn plan_skips_excluded_addresses_and_chooses_subnet_edges_and_requested_addresses_last() {
     let mut allocator = LoadBalancers::default();
     let exclusions = vec![
         Exclusion::node("one", "10.0.0.254".parse().unwrap()),
         Exclusion::service_cidr("kubernetes", "10.0.1.0/24".parse().unwrap()),
     ];
-    allocator.set_pools(own_pools(&json!({"lan": {"addresses": ["10.0.0.252-10.0.1.9"]}})), exclusions, 0);
+    allocator.set_pools(
+        load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.252-10.0.1.9"]}})),
+        exclusions,
+        0,
+    );
     allocator.set_service(&service("later", &json!({"loadBalancerIP": "10.0.0.252"})), &[], 0);
     let assigned = ["a", "b", "c", "d"].map(|name| assign(&mut allocator, name, &json!({})));
     assert_eq!(assigned, ["10.0.0.253", "10.0.0.252", "10.0.0.255", "PoolFull"]);
@@ -134,7 +138,11 @@ fn plan_explains_an_unusable_pool(
         Exclusion::service_cidr("kubernetes", "10.96.0.0/16".parse().unwrap()),
     ];
     let first = json!({"addresses": ["10.0.2.0/24"], "autoAssign": false});
-    allocator.set_pools(own_pools(&json!({"first": first, "lan": {"addresses": [entry]}})), exclusions, 0);
+    allocator.set_pools(
+        load_balancer_pools(&json!({"first": first, "lan": {"addresses": [entry]}})),
+        exclusions,
+        0,
+    );
     let service = service("web", &json!({"loadBalancerIP": requested}));
     let message = allocator.plan(&service, &[], &Labels::new(), 0).problem.unwrap().message;
     assert!(expected.iter().all(|part| message.contains(part)), "{message}");
@@ -142,7 +150,8 @@ fn plan_explains_an_unusable_pool(
 
 #[test]
 fn plan_changes_an_address_only_when_the_service_requests_it() {
-    let pools = |first| own_pools(&json!({"a": {"addresses": [first]}, "b": {"addresses": ["10.0.1.1"]}}));
+    let pools =
+        |first| load_balancer_pools(&json!({"a": {"addresses": [first]}, "b": {"addresses": ["10.0.1.1"]}}));
     let mut allocator = allocator_with(pools("10.0.0.1"));
     let from_a = json!({"metallb.io/address-pool": "a", POOL_RECORDS[1]: "a"});
     assert_eq!(assign(&mut allocator, "web", &from_a), "10.0.0.1");
@@ -171,7 +180,7 @@ fn plan_changes_an_address_only_when_the_service_requests_it() {
 #[case(json!({"loadBalancerIP": ""}), "10.0.0.1")]
 #[case(json!({"loadBalancerIP": "", "ports": [{"port": 80}]}), "10.0.0.2")]
 fn plan_shares_an_address_only_between_compatible_services(#[case] difference: Json, #[case] expected: &str) {
-    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
+    let mut allocator = allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
     let mut fields = json!({"metallb.io/allow-shared-ip": "dns", "loadBalancerIP": "10.0.0.1",
         "externalTrafficPolicy": "Local", "selector": {"app": "dns"}});
     assert_eq!(assign(&mut allocator, "first", &fields), "10.0.0.1");
@@ -183,34 +192,37 @@ fn plan_shares_an_address_only_between_compatible_services(#[case] difference: J
 #[test]
 fn plan_withholds_addresses_until_their_reservation_or_cool_down_ends() {
     let pools = || {
-        own_pools(
+        load_balancer_pools(
             &json!({"lan": {"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 60, "reservations": [
             {"address": "10.0.0.1", "namespace": "shop", "name": "till"},
             {"address": "10.0.0.2", "namespace": "shop", "name": "never", "until": "1970-01-01T00:10:00Z"}]}}),
         )
     };
-    let (mut allocator, none) = (allocator_with(pools()), json!({}));
-    assert_eq!(assign(&mut allocator, "web", &none), "10.0.0.3");
+    let (mut allocator, no_fields) = (allocator_with(pools()), json!({}));
+    assert_eq!(assign(&mut allocator, "web", &no_fields), "10.0.0.3");
     assert_eq!(assign(&mut allocator, "api", &json!({"loadBalancerIP": "10.0.0.1"})), "AddressReserved");
-    assert_eq!(assign(&mut allocator, "till", &none), "10.0.0.1");
+    assert_eq!(assign(&mut allocator, "till", &no_fields), "10.0.0.1");
     let web = ServiceKey::new("shop", "web");
     assert!(allocator.remove_service(&web, 10));
     allocator.set_pools(pools(), Vec::new(), 15);
     assert_eq!(
-        (assign_at(&mut allocator, 20, "api", &none), allocator.next_expiry(20)),
+        (assign_at(&mut allocator, 20, "api", &no_fields), allocator.next_expiry(20)),
         ("PoolFull".into(), Some(70))
     );
-    assert_eq!(assign_at(&mut allocator, 20, "web", &none), "10.0.0.3");
+    assert_eq!(assign_at(&mut allocator, 20, "web", &no_fields), "10.0.0.3");
     allocator.remove_service(&web, 30);
     assert_eq!(
         assign_at(&mut allocator, 89, "api", &json!({"loadBalancerIP": "10.0.0.3"})),
         "AddressReserved"
     );
-    assert_eq!(assign_at(&mut allocator, 90, "api", &none), "10.0.0.3");
-    assert_eq!([599, 600].map(|now| assign_at(&mut allocator, now, "db", &none)), ["PoolFull", "10.0.0.2"]);
+    assert_eq!(assign_at(&mut allocator, 90, "api", &no_fields), "10.0.0.3");
+    assert_eq!(
+        [599, 600].map(|now| assign_at(&mut allocator, now, "db", &no_fields)),
+        ["PoolFull", "10.0.0.2"]
+    );
 }
 
-fn message(allocator: &LoadBalancers, name: &str, fields: &Json, now: Seconds) -> String {
+fn problem_message(allocator: &LoadBalancers, name: &str, fields: &Json, now: Seconds) -> String {
     let service = service(name, fields);
     allocator
         .plan(&service, allocator.addresses(&spec::key(&service)), &Labels::new(), now)
@@ -222,7 +234,7 @@ fn message(allocator: &LoadBalancers, name: &str, fields: &Json, now: Seconds) -
 #[test]
 fn plan_counts_the_reserved_and_cooling_addresses_of_a_full_pool() {
     let reservations = json!([{"address": "10.0.0.1", "namespace": "shop", "name": "till"}]);
-    let mut allocator = allocator_with(own_pools(
+    let mut allocator = allocator_with(load_balancer_pools(
         &json!({"lan": {"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 600, "reservations": reservations}}),
     ));
     for name in ["a", "b"] {
@@ -230,7 +242,7 @@ fn plan_counts_the_reserved_and_cooling_addresses_of_a_full_pool() {
     }
     allocator.remove_service(&ServiceKey::new("shop", "a"), 60);
     assert_eq!(
-        message(&allocator, "c", &json!({}), 61),
+        problem_message(&allocator, "c", &json!({}), 61),
         "no IPv4 address is free in LoadBalancerPool lan (1 reserved and 1 cooling down, of which the first is available \
          at 1970-01-01T00:11:00Z); add addresses to it"
     );
@@ -240,12 +252,15 @@ fn plan_counts_the_reserved_and_cooling_addresses_of_a_full_pool() {
 
 #[test]
 fn plan_explains_how_two_services_swap_addresses() {
-    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
+    let mut allocator = allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
     let request = |last: u8| json!({"loadBalancerIP": format!("10.0.0.{last}")});
     for (name, last) in [("a", 1), ("b", 2), ("a", 2), ("b", 1)] {
         assign(&mut allocator, name, &request(last));
     }
-    assert!(message(&allocator, "a", &request(2), 0).contains("one of the Services request a free address"));
+    assert!(
+        problem_message(&allocator, "a", &request(2), 0)
+            .contains("one of the Services request a free address")
+    );
     let steps =
         [("a", 3), ("b", 1), ("a", 2)].map(|(name, last)| assign(&mut allocator, name, &request(last)));
     assert_eq!(steps, ["10.0.0.3", "10.0.0.1", "10.0.0.2"]);
@@ -253,20 +268,22 @@ fn plan_explains_how_two_services_swap_addresses() {
 
 #[test]
 fn plan_suggests_a_swap_only_to_a_service_that_has_an_address() {
-    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
+    let mut allocator = allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
     let request = |last: u8| json!({"loadBalancerIP": format!("10.0.0.{last}")});
     for (name, last) in [("a", 1), ("b", 2), ("c", 3), ("a", 2), ("b", 3), ("c", 1)] {
         assign(&mut allocator, name, &request(last));
     }
-    let remedies =
-        |name| ["to share", "to swap"].map(|part| message(&allocator, name, &request(2), 0).contains(part));
+    let remedies = |name| {
+        ["to share", "to swap"].map(|part| problem_message(&allocator, name, &request(2), 0).contains(part))
+    };
     assert_eq!(remedies("a"), [true, true]);
     assert_eq!(remedies("new"), [true, false]);
 }
 
 #[test]
-fn plan_chooses_an_avoided_address_last_until_that_expires() {
-    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.4"]}})));
+fn plan_chooses_an_avoided_address_last_until_its_expiry_time() {
+    let mut allocator =
+        allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.4"]}})));
     allocator.avoid([10, 0, 0, 1].into(), 100);
     allocator.avoid([10, 0, 0, 2].into(), 200);
     let steps = [(0, "a"), (100, "b"), (100, "c"), (100, "d")];
@@ -275,7 +292,7 @@ fn plan_chooses_an_avoided_address_last_until_that_expires() {
 }
 
 #[test]
-fn metallb_pools_keep_their_own_order_and_advertisements() {
+fn metallb_pools_follow_the_precedence_and_advertisement_rules_of_metallb() {
     let pools = objects(&json!({
         "a-unscoped": {"addresses": ["10.0.0.255/24"], "avoidBuggyIPs": true},
         "b-last": {"addresses": ["10.0.1.0/32"], "serviceAllocation": {"namespaces": ["shop"]}},
@@ -300,7 +317,7 @@ proptest! {
     /// Service waits.
     #[test]
     fn churn_keeps_addresses_unique_and_stable(steps in prop::collection::vec((0..3_u8, 1..9_u8), 1..60)) {
-        let pools = |last: u8| own_pools(&json!({"a": {"addresses": [format!("10.0.0.1-10.0.0.{last}")]}, "b": {"addresses": ["10.0.0.3"]}}));
+        let pools = |last: u8| load_balancer_pools(&json!({"a": {"addresses": [format!("10.0.0.1-10.0.0.{last}")]}, "b": {"addresses": ["10.0.0.3"]}}));
         let (mut allocator, mut held) = (allocator_with(pools(4)), BTreeMap::<u8, String>::new());
         for (action, number) in steps {
             let name = format!("s{number}");
@@ -316,7 +333,7 @@ proptest! {
                             prop_assert!(!ranges.iter().any(|range| range.contains(address)) || allocator.holders(address).count() == 1);
                         }
                     } else {
-                        prop_assert!(held.iter().all(|(other, theirs)| (*other == number) == (*theirs == address)));
+                        prop_assert!(held.iter().all(|(other, other_address)| (*other == number) == (*other_address == address)));
                         held.insert(number, address);
                     }
                 }
@@ -327,7 +344,8 @@ proptest! {
 
 #[test]
 fn plan_chooses_the_external_ip_of_another_service_last() {
-    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.2"]}})));
+    let mut allocator =
+        allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.2"]}})));
     allocator.set_service(
         &service("old", &json!({"type": "ClusterIP", "externalIPs": ["10.0.0.1"]})),
         &[],
@@ -338,7 +356,8 @@ fn plan_chooses_the_external_ip_of_another_service_last() {
 
 #[test]
 fn plan_keeps_only_addresses_of_listed_families_for_an_invalid_request() {
-    let mut allocator = allocator_with(own_pools(&json!({"lan": {"addresses": ["10.0.0.1", "fd00::1"]}})));
+    let mut allocator =
+        allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.1", "fd00::1"]}})));
     assert_eq!(assign(&mut allocator, "web", &json!({"ipFamilies": ["IPv4", "IPv6"]})), "10.0.0.1 fd00::1");
     assert_eq!(
         assign(&mut allocator, "web", &json!({"metallb.io/loadBalancerIPs": "web"})),

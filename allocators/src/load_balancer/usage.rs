@@ -114,8 +114,8 @@ impl LoadBalancers {
     fn faults(&self, index: usize) -> Vec<Fault> {
         let (pool, mut faults) = (&self.pools[index].1, Vec::new());
         let mut add = |reason, message| faults.push(Fault { reason, message });
-        let of_reservations = self.state.faults().iter().filter(|fault| fault.pool == pool.to_string());
-        for message in pool.faults.iter().chain(of_reservations.map(|fault| &fault.text)) {
+        let reservation_faults = self.state.faults().iter().filter(|fault| fault.pool == pool.to_string());
+        for message in pool.faults.iter().chain(reservation_faults.map(|fault| &fault.text)) {
             add("Faulty", message.clone());
         }
         for range in &pool.ranges {
@@ -127,7 +127,7 @@ impl LoadBalancers {
                 );
             }
             for (position, other) in self.pools().enumerate().filter(|(position, _)| *position != index) {
-                if other.ranges.iter().any(|others| others.overlaps(*range)) {
+                if other.ranges.iter().any(|other_range| other_range.overlaps(*range)) {
                     let first = if position < index { other } else { pool };
                     add(
                         "OverlapsPool",
@@ -142,6 +142,6 @@ impl LoadBalancers {
 
 /// How many addresses of an IPv4 range end in `.0` or `.255`.
 fn count_subnet_edges(first: IpAddr, last: IpAddr) -> u128 {
-    let below = |end: u128| end.div_ceil(256) + end / 256;
-    if first.is_ipv4() { below(number(last) + 1) - below(number(first)) } else { 0 }
+    let edges_below = |end: u128| end.div_ceil(256) + end / 256;
+    if first.is_ipv4() { edges_below(number(last) + 1) - edges_below(number(first)) } else { 0 }
 }

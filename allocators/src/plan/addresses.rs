@@ -8,7 +8,7 @@ use service_api::service::{cluster_ips, families, is_headless, needs_cluster_ip,
 
 use super::{Allocations, PlanMode, Source};
 use crate::error::{AddressError, PlanError};
-use crate::families::is_unchanged_preference;
+use crate::families::is_unchanged_prefer_dual_stack;
 use crate::prefix::Family;
 use crate::spec;
 
@@ -47,7 +47,7 @@ impl<S: Source> AddressPlanner<'_, S> {
         old: &ServiceSpec,
         new: &mut ServiceSpec,
     ) -> Result<AddressChanges, PlanError> {
-        if is_unchanged_preference(old, new) {
+        if is_unchanged_prefer_dual_stack(old, new) {
             return Ok(AddressChanges::default());
         }
         if !needs_cluster_ip(old) {
@@ -90,7 +90,8 @@ impl<S: Source> AddressPlanner<'_, S> {
         ips.resize(ips.len().max(families.len()), String::new());
         // The requests are checked first, because a mistake in a request is more useful to report than a full range.
         for requested in ips.iter().skip(kept).filter(|ip| !ip.is_empty()) {
-            self.check_request(requested).map_err(|error| self.rejection(requested, &ips, &error))?;
+            self.check_request(requested)
+                .map_err(|error| self.invalid_request_error(requested, &ips, &error))?;
         }
         let mut changes = AddressChanges::default();
         for (ip, family) in ips.iter_mut().zip(families).skip(kept) {
@@ -129,11 +130,11 @@ impl<S: Source> AddressPlanner<'_, S> {
             PlanMode::DryRun => ledger.placeholder(family),
             PlanMode::RequestsOnly => return Ok(None),
         };
-        chosen.map(Some).map_err(|error| self.exhaustion(family, &error))
+        chosen.map(Some).map_err(|error| self.exhaustion_error(family, &error))
     }
 
     /// The validation error for a requested address, which is one of `ips`.
-    fn rejection(&self, requested: &str, ips: &[String], error: &AddressError) -> PlanError {
+    fn invalid_request_error(&self, requested: &str, ips: &[String], error: &AddressError) -> PlanError {
         let ranges = match (error, spec::address(requested)) {
             (AddressError::MismatchedNetwork, Some(address)) => {
                 self.allocations.addresses.describe_mismatch(address)
@@ -145,7 +146,7 @@ impl<S: Source> AddressPlanner<'_, S> {
     }
 
     /// The error for a failed choice, with the usage of the ranges.
-    fn exhaustion(&self, family: Family, error: &AddressError) -> PlanError {
+    fn exhaustion_error(&self, family: Family, error: &AddressError) -> PlanError {
         let cause = self.source.failure().unwrap_or_else(|| match error {
             AddressError::Full => {
                 format!("{error}{}", self.allocations.addresses.describe_exhaustion(family))

@@ -76,7 +76,7 @@ impl Allocations {
     ) -> Result<(), PlanError> {
         let mut spec = service.spec.clone().unwrap_or_default();
         fill_cluster_ips(&mut spec);
-        if !families::is_resolved_preference(&spec) {
+        if !families::is_prefer_dual_stack_with_families(&spec) {
             families::fill_in(&mut spec, None, self.families).map_err(PlanError::Invalid)?;
         }
 

@@ -233,8 +233,8 @@ impl Allocations {
     ) -> Result<Plan, PlanError> {
         let mut spec = new.spec.clone().unwrap_or_default();
         let mut plan = Plan::empty(spec::key(old.unwrap_or(new)));
-        self.plan_addresses_in(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
-        self.plan_ports_in(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
+        self.plan_addresses_with_mode(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
+        self.plan_ports_with_mode(mode, &mut plan, old.map(spec_of), &mut spec, source)?;
         new.spec = Some(spec);
         Ok(if mode == PlanMode::DryRun { Plan::empty(plan.service) } else { plan })
     }
@@ -248,7 +248,7 @@ impl Allocations {
         source: &mut impl Source,
         options: PlanOptions,
     ) -> Result<(), PlanError> {
-        self.plan_addresses_in(options.mode(), plan, old, new, source)
+        self.plan_addresses_with_mode(options.mode(), plan, old, new, source)
     }
 
     /// Adds only the node ports of a create or update to `plan`. After an error, `new` may be partly filled in.
@@ -260,10 +260,10 @@ impl Allocations {
         source: &mut impl Source,
         options: PlanOptions,
     ) -> Result<(), PlanError> {
-        self.plan_ports_in(options.mode(), plan, old, new, source)
+        self.plan_ports_with_mode(options.mode(), plan, old, new, source)
     }
 
-    fn plan_addresses_in(
+    fn plan_addresses_with_mode(
         &self,
         mode: PlanMode,
         plan: &mut Plan,
@@ -282,7 +282,7 @@ impl Allocations {
         Ok(())
     }
 
-    fn plan_ports_in(
+    fn plan_ports_with_mode(
         &self,
         mode: PlanMode,
         plan: &mut Plan,

@@ -15,7 +15,7 @@ use crate::port::{PortError, PortLedger, PortSharing, Protocols};
 use crate::service_key::ServiceKey;
 
 /// The placeholders of a dry run start after this port.
-const BEFORE_PLACEHOLDERS: i32 = 32768;
+const PORT_BEFORE_PLACEHOLDERS: i32 = 32768;
 
 /// The node ports that the plan of one Service has requested or chosen so far.
 pub(super) struct PortClaims<'a, S> {
@@ -91,7 +91,8 @@ impl<'a, S: Source> PortClaims<'a, S> {
         number: i32,
         protocols: Protocols,
     ) -> Result<(), PlanError> {
-        self.check_request(number, protocols).map_err(|error| self.rejection(field, number, &error))?;
+        self.check_request(number, protocols)
+            .map_err(|error| self.invalid_request_error(field, number, &error))?;
         self.claim(number, protocols);
         Ok(())
     }
@@ -133,7 +134,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
     ) -> Result<Option<i32>, PlanError> {
         let number = match self.mode {
             PlanMode::Allocate => {
-                self.free_port(target).map_err(|error| self.exhaustion(target, &error))?.into()
+                self.choose_free_port(target).map_err(|error| self.exhaustion_error(target, &error))?.into()
             }
             PlanMode::DryRun => self.next_placeholder(),
             PlanMode::RequestsOnly => return Ok(None),
@@ -142,7 +143,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
         Ok(Some(number))
     }
 
-    fn free_port(&mut self, target: Option<&ServicePort>) -> Result<u16, PortError> {
+    fn choose_free_port(&mut self, target: Option<&ServicePort>) -> Result<u16, PortError> {
         let port = match self.source.choose_port_for(target, self.ledger, &self.in_use) {
             Err(PortError::Full) => self.released_port().ok_or(PortError::Full)?,
             chosen => chosen?,
@@ -171,11 +172,11 @@ impl<'a, S: Source> PortClaims<'a, S> {
     /// Upstream's placeholder: the port after the highest one that the request has added so far.
     fn next_placeholder(&self) -> i32 {
         let highest = self.claimed.keys().rev().find(|number| !self.kept.contains(number));
-        highest.copied().unwrap_or(BEFORE_PLACEHOLDERS) + 1
+        highest.copied().unwrap_or(PORT_BEFORE_PLACEHOLDERS) + 1
     }
 
     /// The validation error for a requested node port.
-    fn rejection(&self, field: &str, number: i32, error: &PortError) -> PlanError {
+    fn invalid_request_error(&self, field: &str, number: i32, error: &PortError) -> PlanError {
         let detail = match u16::try_from(number).ok().and_then(|port| self.ledger.excluded_by(port)) {
             Some((name, range)) => {
                 format!(
@@ -188,7 +189,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
     }
 
     /// The error for a failed choice, with the usage of the ranges. The part before the cause is upstream's text.
-    fn exhaustion(&self, target: Option<&ServicePort>, error: &PortError) -> PlanError {
+    fn exhaustion_error(&self, target: Option<&ServicePort>, error: &PortError) -> PlanError {
         let wanted = if target.is_some() { "nodePort" } else { "HealthCheck NodePort 0" };
         let cause = self.source.failure().unwrap_or_else(|| match error {
             PortError::Full => {

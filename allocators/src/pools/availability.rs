@@ -131,8 +131,8 @@ impl Pools {
             .map(|(key, reserved)| (key, Restriction { is_reserved: true, until: reserved.until }))
             .collect();
         let cooling = self.cooling(id);
-        for (_, key, freed) in cooling.cooling_at(now).filter(|(own_kind, ..)| *own_kind == kind) {
-            let end = cooling.end_of(freed);
+        for (_, key, release) in cooling.cooling_at(now).filter(|(entry_kind, ..)| *entry_kind == kind) {
+            let end = cooling.end_of(release);
             let restriction =
                 restrictions.entry(key).or_insert(Restriction { is_reserved: false, until: Some(end) });
             restriction.until = restriction.until.map(|until| until.max(end));

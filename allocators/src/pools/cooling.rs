@@ -18,7 +18,7 @@ const MAX_REMEMBERED: usize = 65_536;
 
 /// The release of a value.
 #[derive(Debug, Clone)]
-pub(crate) struct Freed {
+pub(crate) struct Release {
     /// The Service that released the value, if that is known.
     pub(super) owner: Option<ServiceKey>,
     pub(crate) at: Seconds,
@@ -36,7 +36,7 @@ pub(super) enum PortUse {
     Port { name: Option<String>, port: i32, protocol: String },
 }
 
-impl Freed {
+impl Release {
     pub(super) fn new(owner: Option<ServiceKey>, at: Seconds) -> Self {
         Self { owner, at, port_use: PortUse::Unknown, position: 0 }
     }
@@ -46,7 +46,7 @@ impl Freed {
     }
 
     /// Records which port of `service` had the node port `number`.
-    pub(crate) fn on_port(self, service: Option<&Service>, number: u16) -> Self {
+    pub(crate) fn with_port_use(self, service: Option<&Service>, number: u16) -> Self {
         let ports = service.map(spec_of).map(ports).unwrap_or_default();
         let position =
             ports.iter().position(|port| port.node_port == Some(number.into())).unwrap_or(ports.len());
@@ -63,7 +63,7 @@ impl Freed {
 pub(super) struct Cooling {
     cool_down: Seconds,
     /// The released values. The next two fields are indexes of this map, each in the order of release.
-    entries: BTreeMap<(Kind, Key), Freed>,
+    entries: BTreeMap<(Kind, Key), Release>,
     by_time: BTreeSet<(Seconds, Kind, Key)>,
     by_owner: HashMap<ServiceKey, BTreeSet<(Seconds, Kind, Key)>>,
 }
@@ -74,13 +74,13 @@ impl Cooling {
     }
 
     /// Adds a value. If there are now too many, evicts and returns the value that was released first.
-    pub(super) fn insert(&mut self, kind: Kind, key: Key, freed: Freed) -> Option<(Kind, Key)> {
+    pub(super) fn insert(&mut self, kind: Kind, key: Key, release: Release) -> Option<(Kind, Key)> {
         self.remove(kind, key);
-        self.by_time.insert((freed.at, kind, key));
-        if let Some(owner) = &freed.owner {
-            self.by_owner.entry(owner.clone()).or_default().insert((freed.at, kind, key));
+        self.by_time.insert((release.at, kind, key));
+        if let Some(owner) = &release.owner {
+            self.by_owner.entry(owner.clone()).or_default().insert((release.at, kind, key));
         }
-        self.entries.insert((kind, key), freed);
+        self.entries.insert((kind, key), release);
         if self.entries.len() <= MAX_REMEMBERED {
             return None;
         }
@@ -90,12 +90,12 @@ impl Cooling {
     }
 
     pub(super) fn remove(&mut self, kind: Kind, key: Key) {
-        let Some(freed) = self.entries.remove(&(kind, key)) else { return };
-        self.by_time.remove(&(freed.at, kind, key));
-        if let Some(owner) = freed.owner
+        let Some(release) = self.entries.remove(&(kind, key)) else { return };
+        self.by_time.remove(&(release.at, kind, key));
+        if let Some(owner) = release.owner
             && let Some(values) = self.by_owner.get_mut(&owner)
         {
-            values.remove(&(freed.at, kind, key));
+            values.remove(&(release.at, kind, key));
             if values.is_empty() {
                 self.by_owner.remove(&owner);
             }
@@ -106,26 +106,26 @@ impl Cooling {
         self.entries.contains_key(&(kind, key))
     }
 
-    pub(super) fn get(&self, kind: Kind, key: Key) -> Option<&Freed> {
+    pub(super) fn get(&self, kind: Kind, key: Key) -> Option<&Release> {
         self.entries.get(&(kind, key))
     }
 
     /// When the cool-down of a released value ends.
-    pub(super) fn end_of(&self, freed: &Freed) -> Seconds {
-        freed.at.saturating_add(self.cool_down)
+    pub(super) fn end_of(&self, release: &Release) -> Seconds {
+        release.at.saturating_add(self.cool_down)
     }
 
     /// The range of release times for which a value is still cooling down at `now`.
     ///
     /// The range extends only one cool-down period into the future. A later release time must have been recorded before the clock was set
     /// back. Counting it as cooling down would withhold its value until the clock has caught up.
-    fn cooling_releases(&self, now: Seconds) -> Range<Seconds> {
+    fn cooling_release_times(&self, now: Seconds) -> Range<Seconds> {
         let next_second = now.saturating_add(1);
         next_second.saturating_sub(self.cool_down)..next_second.saturating_add(self.cool_down)
     }
 
-    pub(super) fn is_cooling(&self, freed: &Freed, now: Seconds) -> bool {
-        self.cooling_releases(now).contains(&freed.at)
+    pub(super) fn is_cooling(&self, release: &Release, now: Seconds) -> bool {
+        self.cooling_release_times(now).contains(&release.at)
     }
 
     /// The values that were released at these times, oldest first.
@@ -134,32 +134,34 @@ impl Cooling {
     }
 
     /// All remembered values, whether or not their cool-down has ended.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Kind, Key, &Freed)> {
-        self.entries.iter().map(|((kind, key), freed)| (*kind, *key, freed))
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Kind, Key, &Release)> {
+        self.entries.iter().map(|((kind, key), release)| (*kind, *key, release))
     }
 
     /// The values that are cooling down at `now`, latest first.
-    pub(super) fn cooling_at(&self, now: Seconds) -> impl Iterator<Item = (Kind, Key, &Freed)> {
-        let cooling = self.released_in(self.cooling_releases(now)).rev();
+    pub(super) fn cooling_at(&self, now: Seconds) -> impl Iterator<Item = (Kind, Key, &Release)> {
+        let cooling = self.released_in(self.cooling_release_times(now)).rev();
         cooling.filter_map(|&(_, kind, key)| Some((kind, key, self.get(kind, key)?)))
     }
 
     /// The values of a kind whose cool-down has ended at `now`, oldest first.
-    pub(super) fn cooled(&self, kind: Kind, now: Seconds) -> impl Iterator<Item = Key> {
-        let Range { start, end } = self.cooling_releases(now);
+    pub(super) fn past_cool_down(&self, kind: Kind, now: Seconds) -> impl Iterator<Item = Key> {
+        let Range { start, end } = self.cooling_release_times(now);
         let cooled = self.released_in(Seconds::MIN..start).chain(self.released_in(end..Seconds::MAX));
-        cooled.filter(move |(_, own_kind, _)| *own_kind == kind).map(|(.., key)| *key)
+        cooled.filter(move |(_, entry_kind, _)| *entry_kind == kind).map(|(.., key)| *key)
     }
 
     /// The values of a kind that `owner` released, latest first.
     pub(super) fn released_by(&self, owner: &ServiceKey, kind: Kind) -> impl Iterator<Item = Key> {
         let values = self.by_owner.get(owner).into_iter().flatten().rev();
-        values.filter(move |(_, own_kind, _)| *own_kind == kind).map(|(.., key)| *key)
+        values.filter(move |(_, entry_kind, _)| *entry_kind == kind).map(|(.., key)| *key)
     }
 
     /// When the next cool-down after `now` ends.
     pub(super) fn next_end(&self, now: Seconds) -> Option<Seconds> {
-        self.released_in(self.cooling_releases(now)).next().map(|(at, ..)| at.saturating_add(self.cool_down))
+        self.released_in(self.cooling_release_times(now))
+            .next()
+            .map(|(at, ..)| at.saturating_add(self.cool_down))
     }
 
     /// How much longer the value is withheld from `service`, and the Service that released it. Returns `None` if the value is not
@@ -171,8 +173,8 @@ impl Cooling {
         service: &ServiceKey,
         now: Seconds,
     ) -> Option<(Seconds, Option<&ServiceKey>)> {
-        let freed = self.get(kind, key).filter(|freed| freed.owner.as_ref() != Some(service))?;
-        self.is_cooling(freed, now).then(|| (self.end_of(freed) - now, freed.owner.as_ref()))
+        let release = self.get(kind, key).filter(|release| release.owner.as_ref() != Some(service))?;
+        self.is_cooling(release, now).then(|| (self.end_of(release) - now, release.owner.as_ref()))
     }
 }
 
@@ -180,31 +182,31 @@ impl Cooling {
 mod tests {
     use super::*;
 
-    fn freed(name: &str, at: Seconds) -> Freed {
-        Freed::by(&ServiceKey::new("a", name), at)
+    fn release(name: &str, at: Seconds) -> Release {
+        Release::by(&ServiceKey::new("a", name), at)
     }
 
     #[test]
-    fn cooled_lists_only_ended_cool_downs_oldest_first() {
+    fn past_cool_down_lists_only_values_whose_cool_down_has_ended_oldest_first() {
         let mut cooling = Cooling::new(60);
         for (key, at) in [(7, 30), (8, 10), (9, 20)] {
-            cooling.insert(Kind::V4, key, freed("web", at));
+            cooling.insert(Kind::V4, key, release("web", at));
         }
-        let cooled = |now| cooling.cooled(Kind::V4, now).collect::<Vec<_>>();
+        let cooled = |now| cooling.past_cool_down(Kind::V4, now).collect::<Vec<_>>();
         assert_eq!(cooled(69), [] as [Key; 0]);
         assert_eq!(cooled(80), [8, 9]);
         assert_eq!(cooled(90), [8, 9, 7]);
-        assert_eq!(cooling.cooled(Kind::Port, 90).count(), 0);
+        assert_eq!(cooling.past_cool_down(Kind::Port, 90).count(), 0);
     }
 
     #[test]
     fn a_cool_down_ends_when_the_clock_is_set_back_by_more_than_its_length() {
         let (mut cooling, other) = (Cooling::new(5), ServiceKey::new("a", "api"));
-        cooling.insert(Kind::Port, 7, freed("web", 10_000));
+        cooling.insert(Kind::Port, 7, release("web", 10_000));
         assert!(cooling.remaining_for(Kind::Port, 7, &other, 9_995).is_some(), "clocks may differ a little");
-        cooling.insert(Kind::Port, 8, freed("web", 6_400));
+        cooling.insert(Kind::Port, 8, release("web", 6_400));
         assert_eq!(cooling.remaining_for(Kind::Port, 7, &other, 6_401), None);
-        assert_eq!(cooling.cooled(Kind::Port, 6_401).collect::<Vec<_>>(), [7]);
+        assert_eq!(cooling.past_cool_down(Kind::Port, 6_401).collect::<Vec<_>>(), [7]);
         assert_eq!(cooling.cooling_at(6_401).map(|(_, key, _)| key).collect::<Vec<_>>(), [8]);
         assert_eq!((cooling.next_end(6_401), cooling.next_end(6_405)), (Some(6_405), None));
     }
@@ -212,7 +214,7 @@ mod tests {
     #[test]
     fn remaining_for_exempts_the_service_that_released_the_value() {
         let mut cooling = Cooling::new(60);
-        cooling.insert(Kind::V4, 7, freed("web", 10));
+        cooling.insert(Kind::V4, 7, release("web", 10));
         let web = ServiceKey::new("a", "web");
         assert_eq!(cooling.remaining_for(Kind::V4, 7, &web, 20), None);
         assert_eq!(

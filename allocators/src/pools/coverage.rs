@@ -53,7 +53,7 @@ impl Pools {
     }
 
     /// Describes the ranges and reservations of one kind that `allocations` does not cover, for the preview of a change of ranges.
-    pub(crate) fn not_contained(&self, kind: Kind, allocations: &Allocations) -> Vec<String> {
+    pub(crate) fn describe_uncovered(&self, kind: Kind, allocations: &Allocations) -> Vec<String> {
         let mut descriptions = Vec::new();
         for (id, name) in self.names() {
             let fallback = if self.allows_fallback(id) { "allows" } else { "forbids" };

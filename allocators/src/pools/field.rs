@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use service_api::service::{needs_health_check, needs_node_port, ports, spec_of};
 
 use super::Value;
-use super::ports::assigned;
+use super::ports::assigned_node_port;
 use crate::spec;
 
 /// A field of a Service whose value is allocated.
@@ -72,7 +72,7 @@ pub fn fields_of(service: &Service) -> Vec<FieldValue> {
     if needs_node_port(spec) {
         fields.extend(node_ports(spec));
     }
-    if let Some(port) = assigned(spec.health_check_node_port).filter(|_| needs_health_check(spec)) {
+    if let Some(port) = assigned_node_port(spec.health_check_node_port).filter(|_| needs_health_check(spec)) {
         fields.push(FieldValue::new(Field::HealthCheckNodePort, Value::Port(port)));
     }
     fields
@@ -92,7 +92,7 @@ fn node_ports(spec: &ServiceSpec) -> Vec<FieldValue> {
     let mut fields = Vec::new();
     let mut index_by_number = BTreeMap::new();
     for port in ports(spec) {
-        let Some(number) = assigned(port.node_port) else { continue };
+        let Some(number) = assigned_node_port(port.node_port) else { continue };
         let index = *index_by_number.entry(number).or_insert_with(|| {
             fields.push(FieldValue::new(Field::NodePort, Value::Port(number)));
             fields.len() - 1

@@ -50,7 +50,7 @@ impl Pools {
         let unused = parts.flat_map(|(first, _, set)| {
             (0..).map_while(move |index| set.select_free(index).map(|offset| first + Key::from(offset)))
         });
-        let cooled = self.cooling(id).cooled(kind, now);
+        let cooled = self.cooling(id).past_cool_down(kind, now);
         let cooled = cooled.filter(move |key| !self.reserved.contains_key(&(kind, *key)));
         unused.chain(cooled).filter_map(move |key| address(kind, key))
     }
@@ -76,7 +76,7 @@ impl Pools {
 
     /// Whether the address is still cooling down after a Service other than `service` released it.
     pub(crate) fn is_cooling(&self, address: IpAddr, service: &ServiceKey, now: Seconds) -> bool {
-        let (kind, key) = Value::Address(address).locate();
+        let (kind, key) = Value::Address(address).kind_and_key();
         self.pool_at(kind, key)
             .is_some_and(|id| self.cooling(id).remaining_for(kind, key, service, now).is_some())
     }

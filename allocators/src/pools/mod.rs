@@ -42,10 +42,10 @@ use service_api::crds::{Fallback, ServicePool};
 use crate::service_key::ServiceKey;
 use crate::value::Key;
 use cooling::Cooling;
-pub(crate) use cooling::Freed;
+pub(crate) use cooling::Release;
 use define::Definition;
 use parts::Parts;
-use reservations::{Declared, Reserved};
+use reservations::{DeclaredReservation, Reserved};
 pub(crate) use status::owner_of;
 
 pub use crate::bands::Band;
@@ -81,7 +81,7 @@ pub struct Pools {
     /// The released values of each pool.
     cooling: Vec<Cooling>,
     /// The reservations for each Service, including reservations that are invalid or have expired.
-    declared: HashMap<ServiceKey, Vec<Declared>>,
+    declared: HashMap<ServiceKey, Vec<DeclaredReservation>>,
     /// The valid reservations. The next two fields are indexes of this map.
     reserved: BTreeMap<(Kind, Key), Reserved>,
     reserved_by_service: HashMap<ServiceKey, Vec<(Kind, Key)>>,
@@ -180,7 +180,7 @@ impl Pools {
     }
 
     fn pool_containing(&self, value: Value) -> Option<PoolId> {
-        let (kind, key) = value.locate();
+        let (kind, key) = value.kind_and_key();
         self.pool_at(kind, key)
     }
 

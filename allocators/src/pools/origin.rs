@@ -65,7 +65,7 @@ impl Origin {
 
     /// The pool that contains a value, and the value's band in that pool.
     pub fn in_pool(pools: &Pools, value: Value) -> Option<Self> {
-        let (kind, key) = value.locate();
+        let (kind, key) = value.kind_and_key();
         let parts = pools.parts.get(&kind)?;
         let id = parts.pool_of(key)?;
         let band = parts.band_of(key).filter(|_| parts.has_lower_band(id));

@@ -94,11 +94,11 @@ impl Pools {
             return Err(PoolRefusal::Reserved { value, owner: owner.clone(), pool: name(*pool) });
         }
         let Some(membership) = membership else { return Ok(()) };
-        let (kind, key) = value.locate();
+        let (kind, key) = value.kind_and_key();
         let (containing_pool, own_pool) = (self.pool_at(kind, key), membership.pool(kind));
-        let is_foreign = containing_pool != own_pool;
+        let is_outside_own_pool = containing_pool != own_pool;
         if let Some(id) = containing_pool {
-            if is_foreign && self.definition(id).exclusive {
+            if is_outside_own_pool && self.definition(id).exclusive {
                 return Err(PoolRefusal::Exclusive { value, pool: name(id) });
             }
             if let Some((left, owner)) = self.cooling(id).remaining_for(kind, key, service, now) {
@@ -106,7 +106,7 @@ impl Pools {
             }
         }
         match own_pool {
-            Some(id) if is_foreign && !self.allows_fallback(id) && !is_system_service(service) => {
+            Some(id) if is_outside_own_pool && !self.allows_fallback(id) && !is_system_service(service) => {
                 Err(PoolRefusal::Outside { value, pool: name(id) })
             }
             _ => Ok(()),
@@ -226,21 +226,21 @@ impl Policy<'_> {
         membership: Option<Membership>,
         value: Value,
     ) -> Option<Violation> {
-        let violates =
+        let violation_of =
             |object: &str, rule, until| Some(Violation { value, object: object.to_owned(), until, rule });
         match value {
             Value::Address(address) if !self.ledger.addresses.has_ranges(Family::of(address)) => return None,
             Value::Address(_) => {}
             Value::Port(port) => {
                 if let Some((range, _)) = self.ledger.ports.excluded_by(port) {
-                    return violates(range, Rule::Excluded, None);
+                    return violation_of(range, Rule::Excluded, None);
                 }
             }
         }
         let reservation = self.pools.active_reservation(value, self.now);
         if let Err(refusal) = self.pools.check(service, membership, value, self.now) {
             let until = reservation.and_then(|reservation| reservation.until);
-            return violates(refusal.pool(), Rule::Pool(refusal.clone()), until);
+            return violation_of(refusal.pool(), Rule::Pool(refusal.clone()), until);
         }
         // The value is permitted. It is still reported if the Service has it only as a fallback.
         let own_pool = membership?.pool(value.kind())?;
@@ -248,6 +248,6 @@ impl Policy<'_> {
         if is_in_own_pool || reservation.is_some() || is_system_service(service) {
             return None;
         }
-        violates(self.pools.name(own_pool), Rule::Fallback, None)
+        violation_of(self.pools.name(own_pool), Rule::Fallback, None)
     }
 }

@@ -40,7 +40,7 @@ struct StoredPorts {
 }
 
 /// The node port in a field of a Service. Zero means that the field is unset.
-pub(super) fn assigned(field: Option<i32>) -> Option<u16> {
+pub(super) fn assigned_node_port(field: Option<i32>) -> Option<u16> {
     u16::try_from(field?).ok().filter(|number| *number != 0)
 }
 
@@ -51,8 +51,8 @@ impl ServicePorts {
 
     pub(super) fn replacing(self, old: Option<&Service>) -> Self {
         let stored = old.map(spec_of).map(|spec| StoredPorts {
-            node_ports: ports(spec).iter().map(|port| assigned(port.node_port)).collect(),
-            health_check: assigned(spec.health_check_node_port),
+            node_ports: ports(spec).iter().map(|port| assigned_node_port(port.node_port)).collect(),
+            health_check: assigned_node_port(spec.health_check_node_port),
         });
         Self { stored, ..self }
     }
@@ -81,28 +81,30 @@ impl ServicePorts {
     }
 
     /// How many ports other than `target` still lack a node port.
-    pub(super) fn unassigned(&self, target: Option<&ServicePort>) -> usize {
-        self.others(target).filter(|port| assigned(port.node_port).is_none()).count()
+    pub(super) fn count_unassigned(&self, target: Option<&ServicePort>) -> usize {
+        self.other_ports(target).filter(|port| assigned_node_port(port.node_port).is_none()).count()
     }
 
     /// How many further node ports the Service needs if ports that differ only in their protocol share a node port.
-    pub(super) fn unassigned_numbers(&self, target: Option<&ServicePort>) -> usize {
+    pub(super) fn count_unassigned_numbers(&self, target: Option<&ServicePort>) -> usize {
         let mut numbers: BTreeSet<i32> = self.planned.iter().map(|port| port.port).collect();
-        for served in self.planned.iter().filter(|port| assigned(port.node_port).is_some()).chain(target) {
-            numbers.remove(&served.port);
+        for covered_port in
+            self.planned.iter().filter(|port| assigned_node_port(port.node_port).is_some()).chain(target)
+        {
+            numbers.remove(&covered_port.port);
         }
         numbers.len()
     }
 
     /// The node ports of the ports that differ from `target` only in their protocol, if `target` could use those node ports too.
-    pub(super) fn shareable(&self, target: &ServicePort) -> impl Iterator<Item = u16> {
+    pub(super) fn shareable_node_ports(&self, target: &ServicePort) -> impl Iterator<Item = u16> {
         let conflicts = move |node_port: Option<i32>| {
-            self.others(Some(target))
+            self.other_ports(Some(target))
                 .any(|port| port.node_port == node_port && protocol(port) == protocol(target))
         };
-        self.others(Some(target))
+        self.other_ports(Some(target))
             .filter(move |port| port.port == target.port && !conflicts(port.node_port))
-            .filter_map(|port| assigned(port.node_port))
+            .filter_map(|port| assigned_node_port(port.node_port))
     }
 
     /// The fit of a node port whose port this update removes. Such a node port is meant for the new port at the same position. Returns
@@ -112,7 +114,7 @@ impl ServicePorts {
             self.stored.as_ref()?.node_ports.iter().position(|stored| *stored == Some(node_port))?;
         Some(match self.planned.get(position) {
             Some(port) if self.is_target(port, target) => Fit::Position,
-            Some(port) if assigned(port.node_port).is_none() => Fit::OtherPort,
+            Some(port) if assigned_node_port(port.node_port).is_none() => Fit::OtherPort,
             _ => Fit::Unrelated,
         })
     }
@@ -142,7 +144,7 @@ impl ServicePorts {
         }
     }
 
-    fn others(&self, target: Option<&ServicePort>) -> impl Iterator<Item = &ServicePort> {
+    fn other_ports(&self, target: Option<&ServicePort>) -> impl Iterator<Item = &ServicePort> {
         self.planned.iter().filter(move |port| !self.is_target(port, target))
     }
 

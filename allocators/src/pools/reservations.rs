@@ -10,7 +10,7 @@ use service_api::service::{ports, spec_of};
 use super::cooling::PortUse;
 use super::coverage::{is_usable, unusable_reservation_message};
 use super::field::port_name;
-use super::ports::assigned;
+use super::ports::assigned_node_port;
 use super::{Key, Kind, Policy, PoolFault, PoolId, Pools, Seconds, Value, values_of};
 use crate::service_key::ServiceKey;
 use crate::spec;
@@ -31,7 +31,7 @@ impl Reserved {
 
 /// A reservation as its pool declares it. It is kept even if it is invalid or has expired, so that it can be reported.
 #[derive(Debug, Clone)]
-pub(super) struct Declared {
+pub(super) struct DeclaredReservation {
     pool: PoolId,
     reservation: Reservation,
     /// The reserved value, or the text of the pool's fault.
@@ -66,7 +66,7 @@ pub enum UnusedCause {
 fn value_of(reservation: &Reservation) -> Option<Value> {
     match (&reservation.address, reservation.node_port) {
         (Some(text), None) => spec::address(text).map(Value::Address),
-        (None, Some(port)) => assigned(Some(port)).map(Value::Port),
+        (None, Some(port)) => assigned_node_port(Some(port)).map(Value::Port),
         _ => None,
     }
 }
@@ -74,7 +74,7 @@ fn value_of(reservation: &Reservation) -> Option<Value> {
 impl Pools {
     /// The Service that the value is reserved for.
     pub fn reserved_for(&self, value: Value) -> Option<&ServiceKey> {
-        self.reserved.get(&value.locate()).map(|reserved| &reserved.owner)
+        self.reserved.get(&value.kind_and_key()).map(|reserved| &reserved.owner)
     }
 
     /// The values that are reserved for a Service, in the order in which the pools list them.
@@ -85,7 +85,7 @@ impl Pools {
 
     /// The reservation of a value, unless it has expired at `now`.
     pub(super) fn active_reservation(&self, value: Value, now: Seconds) -> Option<&Reserved> {
-        self.reserved.get(&value.locate()).filter(|reserved| !reserved.has_expired(now))
+        self.reserved.get(&value.kind_and_key()).filter(|reserved| !reserved.has_expired(now))
     }
 
     /// The pool in which the Service has an unexpired reservation of `value`.
@@ -101,7 +101,7 @@ impl Pools {
             let value = self.validate(id, &owner, reservation);
             match &value {
                 Ok(value) => {
-                    let (kind, key) = value.locate();
+                    let (kind, key) = value.kind_and_key();
                     let until = reservation.until.as_ref().map(|time| time.0.as_second());
                     self.reserved.insert((kind, key), Reserved { pool: id, owner: owner.clone(), until });
                     self.reserved_by_service.entry(owner.clone()).or_default().push((kind, key));
@@ -112,7 +112,7 @@ impl Pools {
                     self.faults.push(PoolFault { pool: self.name(id).to_owned(), text: text.clone() });
                 }
             }
-            let declared = Declared { pool: id, reservation: reservation.clone(), value };
+            let declared = DeclaredReservation { pool: id, reservation: reservation.clone(), value };
             self.declared.entry(owner).or_default().push(declared);
         }
     }
@@ -136,7 +136,7 @@ impl Pools {
             return Err(invalid("namespace or name"));
         }
         let value = value_of(reservation).ok_or_else(|| invalid("address or node port"))?;
-        let (kind, key) = value.locate();
+        let (kind, key) = value.kind_and_key();
         if self.pool_at(kind, key) != Some(id) {
             return Err(format!("the reservation of {value} for Service {owner} is outside of the pool"));
         }
@@ -190,7 +190,7 @@ impl Policy<'_> {
         let mut seen = BTreeSet::new();
         let mut chosen: Vec<(&ServicePort, Value)> = ports(spec_of(service))
             .iter()
-            .filter_map(|port| Some((port, Value::Port(assigned(port.node_port)?))))
+            .filter_map(|port| Some((port, Value::Port(assigned_node_port(port.node_port)?))))
             .filter(|(port, value)| !requested.contains(value) && !self.had_before(&owner, old, port, *value))
             .collect();
         // Ports that differ only in their protocol share a node port, so their order does not matter.
@@ -224,7 +224,7 @@ impl Policy<'_> {
             return true;
         }
         self.pools.release_by(owner, value).is_some_and(
-            |freed| matches!(&freed.port_use, PortUse::Port { name, port, .. } if is_same_port(name, *port)),
+            |release| matches!(&release.port_use, PortUse::Port { name, port, .. } if is_same_port(name, *port)),
         )
     }
 
@@ -232,7 +232,7 @@ impl Policy<'_> {
     /// kind.
     fn explain_unused(
         &self,
-        declared: &Declared,
+        declared: &DeclaredReservation,
         owner: &ServiceKey,
         values: &[Value],
     ) -> Option<UnusedReservation> {

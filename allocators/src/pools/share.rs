@@ -60,7 +60,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bounds_divide_a_run_into_adjacent_shares_of_equal_size(from in any::<u64>(), length in any::<u64>(), count in 1_u32..40) {
+        fn bounds_within_divides_a_range_into_adjacent_shares_of_equal_size(from in any::<u64>(), length in any::<u64>(), count in 1_u32..40) {
             let (from, to) = (Key::from(from), Key::from(from) + Key::from(length));
             let mut at = from;
             let mut sizes = Vec::new();

@@ -1,13 +1,13 @@
 //! Records which values of the pools are allocated, cooling down or held, and expires holds and reservations.
 
-use super::{Freed, Key, Kind, Pools, Seconds, Value};
+use super::{Key, Kind, Pools, Release, Seconds, Value};
 use crate::plan::Allocations;
 use crate::service_key::ServiceKey;
 
 impl Pools {
     /// Records that the value is allocated, which ends its hold and its cool-down.
     pub fn mark_allocated(&mut self, value: Value) {
-        let (kind, key) = value.locate();
+        let (kind, key) = value.kind_and_key();
         if let Some(until) = self.holds.remove(&(kind, key)) {
             self.holds_by_expiry.remove(&(until, kind, key));
         }
@@ -24,7 +24,7 @@ impl Pools {
 
     /// Records that the value was released at `now`, by `owner` if that is known.
     pub fn mark_released(&mut self, value: Value, owner: Option<&ServiceKey>, now: Seconds) {
-        self.cool(value, Freed::new(owner.cloned(), now));
+        self.record_release(value, Release::new(owner.cloned(), now));
     }
 
     /// An earlier name of [`Self::mark_released`], kept for compatibility.
@@ -33,11 +33,11 @@ impl Pools {
     }
 
     /// Records a release, and starts the cool-down if the value's pool has a cool-down period.
-    pub(crate) fn cool(&mut self, value: Value, freed: Freed) {
-        let (kind, key) = value.locate();
+    pub(crate) fn record_release(&mut self, value: Value, release: Release) {
+        let (kind, key) = value.kind_and_key();
         if let Some(id) = self.pool_at(kind, key)
             && self.definition(id).cool_down > 0
-            && let Some((evicted_kind, evicted_key)) = self.cooling[id.0].insert(kind, key, freed)
+            && let Some((evicted_kind, evicted_key)) = self.cooling[id.0].insert(kind, key, release)
         {
             self.update_availability(evicted_kind, evicted_key, false);
         }
@@ -50,19 +50,19 @@ impl Pools {
     }
 
     /// The release of the value, if `service` is its [last owner](Self::last_owner).
-    pub(super) fn release_by(&self, service: &ServiceKey, value: Value) -> Option<&Freed> {
-        self.last_release(value).filter(|freed| freed.owner.as_ref() == Some(service))
+    pub(super) fn release_by(&self, service: &ServiceKey, value: Value) -> Option<&Release> {
+        self.last_release(value).filter(|release| release.owner.as_ref() == Some(service))
     }
 
-    fn last_release(&self, value: Value) -> Option<&Freed> {
-        let (kind, key) = value.locate();
+    fn last_release(&self, value: Value) -> Option<&Release> {
+        let (kind, key) = value.kind_and_key();
         self.cooling(self.pool_at(kind, key)?).get(kind, key)
     }
 
     /// Copies from `allocations` whether the value is allocated, without starting or ending a cool-down.
-    pub(crate) fn follow(&mut self, value: Value, allocations: &Allocations) {
+    pub(crate) fn sync_availability(&mut self, value: Value, allocations: &Allocations) {
         if !self.is_empty() {
-            let (kind, key) = value.locate();
+            let (kind, key) = value.kind_and_key();
             self.update_availability(kind, key, allocations.contains(value));
         }
     }
@@ -71,7 +71,7 @@ impl Pools {
     ///
     /// Such a *hold* has no owner. It is unrelated to the [holder](crate::port::Holder) of an allocated port.
     pub fn hold(&mut self, value: Value, until: Seconds) {
-        let (kind, key) = value.locate();
+        let (kind, key) = value.kind_and_key();
         self.hold_key(kind, key, until);
     }
 
@@ -84,7 +84,7 @@ impl Pools {
     }
 
     pub(super) fn is_held(&self, value: Value) -> bool {
-        self.holds.contains_key(&value.locate())
+        self.holds.contains_key(&value.kind_and_key())
     }
 
     /// Replaces all holds (see [`Self::hold`]) with a hold on each unallocated entry of `values`. The new holds do not expire.
@@ -93,7 +93,7 @@ impl Pools {
     pub fn set_pending(&mut self, values: impl IntoIterator<Item = Value>, allocations: &Allocations) {
         self.holds_by_expiry.clear();
         for (kind, key) in std::mem::take(&mut self.holds).into_keys() {
-            self.follow_key(kind, key, allocations);
+            self.sync_key_availability(kind, key, allocations);
         }
         for value in values.into_iter().filter(|value| !allocations.contains(*value)) {
             self.hold(value, Seconds::MAX);
@@ -107,14 +107,14 @@ impl Pools {
         {
             self.holds_by_expiry.pop_first();
             self.holds.remove(&(kind, key));
-            self.follow_key(kind, key, allocations);
+            self.sync_key_availability(kind, key, allocations);
         }
         while let Some(&(until, kind, key)) = self.reserved_by_expiry.first()
             && until <= now
         {
             self.reserved_by_expiry.pop_first();
             self.remove_reservation(kind, key);
-            self.follow_key(kind, key, allocations);
+            self.sync_key_availability(kind, key, allocations);
         }
     }
 
@@ -128,22 +128,22 @@ impl Pools {
         }
         for (previous_id, name) in before.names() {
             let Some(id) = self.id_of(name).filter(|id| self.definition(*id).cool_down > 0) else { continue };
-            for (kind, key, freed) in before.cooling(previous_id).iter() {
+            for (kind, key, release) in before.cooling(previous_id).iter() {
                 if self.pool_at(kind, key) == Some(id) {
-                    self.cooling[id.0].insert(kind, key, freed.clone());
+                    self.cooling[id.0].insert(kind, key, release.clone());
                     self.update_availability(kind, key, false);
                 }
             }
         }
         for address in allocations.addresses.iter() {
-            self.follow(Value::Address(address), allocations);
+            self.sync_availability(Value::Address(address), allocations);
         }
         for (port, _) in allocations.ports.held() {
-            self.follow(Value::Port(port), allocations);
+            self.sync_availability(Value::Port(port), allocations);
         }
     }
 
-    fn follow_key(&mut self, kind: Kind, key: Key, allocations: &Allocations) {
+    fn sync_key_availability(&mut self, kind: Kind, key: Key, allocations: &Allocations) {
         let is_allocated = Value::at(kind, key).is_some_and(|value| allocations.contains(value));
         self.update_availability(kind, key, is_allocated);
     }

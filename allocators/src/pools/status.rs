@@ -4,7 +4,7 @@ use service_api::crds::ServicePool;
 use service_api::crds::cooling::CoolingPort;
 use service_api::crds::servicepool::CoolingValue;
 
-use super::cooling::{Freed, PortUse};
+use super::cooling::{PortUse, Release};
 use super::{Kind, Pools, Seconds, Value};
 use crate::plan::Allocations;
 use crate::service_key::ServiceKey;
@@ -22,19 +22,19 @@ impl Pools {
         let saved_values = object.status.iter().flat_map(|status| &status.cooling_down);
         for (position, saved) in saved_values.enumerate() {
             let Some(value) = Value::parse(&saved.value) else { continue };
-            let (kind, key) = value.locate();
+            let (kind, key) = value.kind_and_key();
             let current = self.cooling(id).get(kind, key);
             let is_outdated = current.is_some_and(|current| current.at >= saved.since);
             if self.pool_at(kind, key) != Some(id) || is_outdated || allocations.contains(value) {
                 continue;
             }
             let owner = owner_of(saved);
-            let freed = match current {
+            let release = match current {
                 // The status does not say which port used a node port, so keep that information if this process already has it.
-                Some(current) if current.owner == owner => Freed { at: saved.since, ..current.clone() },
-                _ => Freed { position, ..Freed::new(owner, saved.since) },
+                Some(current) if current.owner == owner => Release { at: saved.since, ..current.clone() },
+                _ => Release { position, ..Release::new(owner, saved.since) },
             };
-            self.cooling[id.0].insert(kind, key, freed);
+            self.cooling[id.0].insert(kind, key, release);
             self.update_availability(kind, key, false);
         }
     }
@@ -43,14 +43,14 @@ impl Pools {
     pub fn cooling_down(&self, pool: &str, now: Seconds, limit: usize) -> Vec<CoolingValue> {
         let Some(id) = self.id_of(pool) else { return Vec::new() };
         let mut latest: Vec<_> = self.cooling(id).cooling_at(now).take(limit).collect();
-        latest.sort_by_key(|(_, _, freed)| (std::cmp::Reverse(freed.at), freed.position));
+        latest.sort_by_key(|(_, _, release)| (std::cmp::Reverse(release.at), release.position));
         latest
             .into_iter()
-            .filter_map(|(kind, key, freed)| {
+            .filter_map(|(kind, key, release)| {
                 Some(CoolingValue {
                     value: Value::at(kind, key)?.to_string(),
-                    service: freed.owner.as_ref().map(ToString::to_string).unwrap_or_default(),
-                    since: freed.at,
+                    service: release.owner.as_ref().map(ToString::to_string).unwrap_or_default(),
+                    since: release.at,
                 })
             })
             .collect()
@@ -61,13 +61,13 @@ impl Pools {
         let Some(id) = self.id_of(pool) else { return Vec::new() };
         let ports = self.cooling(id).cooling_at(now).take(limit).filter(|(kind, ..)| *kind == Kind::Port);
         ports
-            .filter_map(|(_, key, freed)| {
-                let (name, port, protocol) = match freed.port_use.clone() {
+            .filter_map(|(_, key, release)| {
+                let (name, port, protocol) = match release.port_use.clone() {
                     PortUse::Unknown => return None,
                     PortUse::HealthCheck => (None, None, None),
                     PortUse::Port { name, port, protocol } => (name, Some(port), Some(protocol)),
                 };
-                let service = freed.owner.as_ref()?.to_string();
+                let service = release.owner.as_ref()?.to_string();
                 Some(CoolingPort { node_port: key.try_into().ok()?, service, name, port, protocol })
             })
             .collect()
@@ -78,14 +78,14 @@ impl Pools {
         for CoolingPort { node_port, service, name, port, protocol } in ports {
             if let Ok(key) = node_port.try_into()
                 && let Some(id) = self.pool_at(Kind::Port, key)
-                && let Some(freed) = self.cooling(id).get(Kind::Port, key).cloned()
-                && freed.port_use == PortUse::Unknown
-                && freed.owner.as_ref().is_some_and(|owner| owner.to_string() == service)
+                && let Some(release) = self.cooling(id).get(Kind::Port, key).cloned()
+                && release.port_use == PortUse::Unknown
+                && release.owner.as_ref().is_some_and(|owner| owner.to_string() == service)
             {
                 let protocol = protocol.unwrap_or_default();
                 let port_use =
                     port.map_or(PortUse::HealthCheck, |port| PortUse::Port { name, port, protocol });
-                self.cooling[id.0].insert(Kind::Port, key, Freed { port_use, ..freed });
+                self.cooling[id.0].insert(Kind::Port, key, Release { port_use, ..release });
             }
         }
     }

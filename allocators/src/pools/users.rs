@@ -102,9 +102,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn largest_matches_a_recount_after_random_changes(moves in prop::collection::vec((0..3_u8, 0..4_u8, any::<bool>()), 0..200)) {
+        fn largest_matches_a_recount_after_random_changes(changes in prop::collection::vec((0..3_u8, 0..4_u8, any::<bool>()), 0..200)) {
             let (mut users, mut model) = (PoolUsers::default(), BTreeMap::<(u8, u8), u64>::new());
-            for (pool, namespace, is_added) in moves {
+            for (pool, namespace, is_added) in changes {
                 let count = model.entry((pool, namespace)).or_default();
                 let (pool, namespace) = (format!("p{pool}"), format!("n{namespace}"));
                 if is_added {
@@ -118,7 +118,7 @@ mod tests {
             for pool in 0..3 {
                 let mut expected: Vec<(u64, String)> = model
                     .iter()
-                    .filter(|((of, _), count)| *of == pool && **count > 0)
+                    .filter(|((entry_pool, _), count)| *entry_pool == pool && **count > 0)
                     .map(|((_, namespace), count)| (*count, format!("n{namespace}")))
                     .collect();
                 expected.sort_by(|(x, a), (y, b)| y.cmp(x).then_with(|| a.cmp(b)));

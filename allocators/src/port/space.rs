@@ -69,10 +69,12 @@ impl PortSpace {
     }
 
     fn rebuild_segments(&mut self) {
-        let of_ranges = self.ranges.iter().flat_map(|range| range.bands.boundaries());
-        let of_limit =
+        let range_boundaries = self.ranges.iter().flat_map(|range| range.bands.boundaries());
+        let limit_boundaries =
             self.limit.iter().flat_map(|limit| [limit.first().into(), Key::from(limit.last()) + 1]);
-        self.segments.rebuild(of_ranges.chain(of_limit), |port| mode_at(&self.ranges, self.limit, port));
+        self.segments.rebuild(range_boundaries.chain(limit_boundaries), |port| {
+            mode_at(&self.ranges, self.limit, port)
+        });
     }
 
     /// All ranges with their names and roles, in the order in which they were added.

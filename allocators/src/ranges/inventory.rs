@@ -78,14 +78,18 @@ impl<'a> Inventory<'a> {
                 .map(|(name, ports, role)| self.port_range_report(name, ports, role))
                 .collect(),
             pools: self.pool_reports(),
-            outside: self.list(self.objects.services.iter().flat_map(|service| self.out_of_range(service))),
+            outside: self
+                .truncated_list(self.objects.services.iter().flat_map(|service| self.out_of_range(service))),
             outlook: previews,
             notes: self.notes(),
         }
     }
 
     /// Restricts `items` to the requested namespace, and truncates them to the requested length.
-    pub(super) fn list<T: Namespaced>(&self, items: impl IntoIterator<Item = T>) -> TruncatedList<T> {
+    pub(super) fn truncated_list<T: Namespaced>(
+        &self,
+        items: impl IntoIterator<Item = T>,
+    ) -> TruncatedList<T> {
         let namespace = self.options.namespace.as_deref();
         let mut items = items.into_iter().filter(|item| namespace.is_none() || item.namespace() == namespace);
         let first: Vec<T> = items.by_ref().take(self.options.shown).collect();
@@ -123,7 +127,7 @@ impl<'a> Inventory<'a> {
             .address_holders
             .iter()
             .filter(|(address, _)| cidr.contains(**address) && !in_another_range(**address));
-        self.list(blockers.map(|(_, holder)| holder.clone()))
+        self.truncated_list(blockers.map(|(_, holder)| holder.clone()))
     }
 
     fn port_range_report(&self, name: &str, ports: NodePortRange, role: Role) -> PortRangeReport {
@@ -136,7 +140,7 @@ impl<'a> Inventory<'a> {
             upper,
             // No Service depends on an excluded range.
             blockers: if role == Role::Excluded {
-                self.list([])
+                self.truncated_list([])
             } else {
                 self.port_range_blockers(name, ports)
             },
@@ -158,7 +162,7 @@ impl<'a> Inventory<'a> {
                 .any(|(other, range, role)| other != name && role != Role::Excluded && range.contains(port))
         };
         let blocking = ledger.held().filter(|(port, _)| ports.contains(*port) && !in_another_range(*port));
-        self.list(blocking.flat_map(|(port, holders)| {
+        self.truncated_list(blocking.flat_map(|(port, holders)| {
             holders.iter().map(move |holder| Holder::service(&holder.owner, port.to_string()))
         }))
     }

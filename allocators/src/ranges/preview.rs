@@ -31,7 +31,7 @@ fn invalid_cidr(inventory: &Inventory<'_>, net: IpNet, reason: String) -> RangeP
         fault: Some(reason),
         lower: BandUsage::default(),
         upper: BandUsage::default(),
-        moves: inventory.list([]),
+        moves: inventory.truncated_list([]),
         clashes: overlap::of_cidr(net, inventory.objects),
     }
 }
@@ -55,7 +55,7 @@ fn preview_cidr(inventory: &Inventory<'_>, prefix: ServicePrefix) -> RangePrevie
     });
     let mut clashes = overlap::of_cidr(prefix.net(), inventory.objects);
     clashes.extend(pool_conflicts(inventory, Kind::of(family), &proposed));
-    let moves = inventory.list(out_of_range);
+    let moves = inventory.truncated_list(out_of_range);
     RangePreview { range: prefix.to_string(), fault: None, lower, upper, moves, clashes }
 }
 
@@ -75,13 +75,13 @@ fn preview_ports(inventory: &Inventory<'_>, range: NodePortRange) -> RangePrevie
 
     let mut clashes = overlap::of_ports(range, inventory.options.ephemeral);
     clashes.extend(pool_conflicts(inventory, Kind::Port, &proposed));
-    let moves = inventory.list(out_of_range);
+    let moves = inventory.truncated_list(out_of_range);
     RangePreview { range: range.to_string(), fault: None, lower, upper, moves, clashes }
 }
 
 /// A message for each part of a pool, and each reservation, that the proposed range does not contain.
 fn pool_conflicts(inventory: &Inventory<'_>, kind: Kind, proposed: &Allocations) -> Vec<String> {
-    let outside = Pools::new(&inventory.objects.pools).not_contained(kind, proposed);
+    let outside = Pools::new(&inventory.objects.pools).describe_uncovered(kind, proposed);
     outside
         .iter()
         .map(|part| format!("does not contain {part}; change the pool before you recreate Services"))

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn read<T: serde::de::DeserializeOwned>(objects: &[Value]) -> Vec<T> {
+fn parse_objects<T: serde::de::DeserializeOwned>(objects: &[Value]) -> Vec<T> {
     objects.iter().map(|object| serde_json::from_value(object.clone()).unwrap()).collect()
 }
 
@@ -19,8 +19,8 @@ fn service(name: &str, ip: &str, port: Option<u16>) -> Value {
 }
 
 fn cidr(name: &str, net: &str, deleted: bool) -> Value {
-    let at = deleted.then_some("2026-01-01T00:00:00Z");
-    json!({"metadata": {"name": name, "deletionTimestamp": at}, "spec": {"cidrs": [net]}})
+    let deletion_time = deleted.then_some("2026-01-01T00:00:00Z");
+    json!({"metadata": {"name": name, "deletionTimestamp": deletion_time}, "spec": {"cidrs": [net]}})
 }
 
 fn address(ip: &str, name: &str) -> Value {
@@ -30,25 +30,25 @@ fn address(ip: &str, name: &str) -> Value {
 
 fn cluster() -> Objects {
     Objects {
-        services: read(&[
+        services: parse_objects(&[
             service("a", "10.96.0.1", Some(30000)),
             service("b", "10.96.0.200", Some(31000)),
             service("c", "10.97.0.9", Some(20000)),
             service("d", "172.16.0.9", None),
         ]),
-        cidrs: read(&[
+        cidrs: parse_objects(&[
             cidr("kubernetes", "10.96.0.0/24", false),
             cidr("old", "10.97.0.0/24", true),
             cidr("wide", "10.96.0.0/23", true),
         ]),
-        addresses: Some(read(&[
+        addresses: Some(parse_objects(&[
             address("10.96.0.1", "a"),
             address("10.96.0.200", "b"),
             address("10.97.0.9", "c"),
             json!({"metadata": {"name": "10.97.0.77"}, "spec": {"parentRef": {
                 "group": "gateway.networking.k8s.io", "resource": "gateways", "namespace": "infra", "name": "front"}}}),
         ])),
-        nodes: read(&[json!({
+        nodes: parse_objects(&[json!({
             "metadata": {"name": "n1"}, "spec": {"podCIDR": "10.244.0.0/24", "podCIDRs": ["10.244.0.0/24"]},
             "status": {"addresses": [{"type": "InternalIP", "address": "192.168.1.10"}]},
         })]),
@@ -59,15 +59,15 @@ fn cluster() -> Objects {
 #[test]
 fn report_counts_each_range_by_band() {
     let report = report(&cluster(), &ReportOptions::default());
-    let of = |name: &str| report.service_cidrs.iter().find(|r| r.name == name).unwrap();
+    let cidr_named = |name: &str| report.service_cidrs.iter().find(|r| r.name == name).unwrap();
     assert_eq!(
-        (of("kubernetes").lower, of("kubernetes").upper),
+        (cidr_named("kubernetes").lower, cidr_named("kubernetes").upper),
         (BandUsage { used: 1, free: 15 }, BandUsage { used: 1, free: 237 })
     );
     // The /23 has its own lower band of 32 addresses, and also counts the addresses of the /24 that it contains.
-    assert_eq!((of("wide").lower.used, of("wide").upper.used), (1, 1));
-    assert_eq!(of("wide").lower.free + of("wide").upper.free, 510 - 2);
-    assert_eq!(of("old").state, "Deleting");
+    assert_eq!((cidr_named("wide").lower.used, cidr_named("wide").upper.used), (1, 1));
+    assert_eq!(cidr_named("wide").lower.free + cidr_named("wide").upper.free, 510 - 2);
+    assert_eq!(cidr_named("old").state, "Deleting");
     let ports = &report.node_port_ranges[0];
     assert_eq!(
         (ports.name.as_str(), ports.lower, ports.upper.used),
@@ -117,7 +117,7 @@ fn report_previews_proposed_ranges() {
 #[test]
 fn report_lists_overlaps_with_nodes_and_pods() {
     let mut objects = cluster();
-    objects.cidrs = read(&[cidr("a", "192.168.0.0/16", false), cidr("b", "10.0.0.0/8", false)]);
+    objects.cidrs = parse_objects(&[cidr("a", "192.168.0.0/16", false), cidr("b", "10.0.0.0/8", false)]);
     let report = report(&objects, &ReportOptions::default());
     assert_eq!(report.service_cidrs[0].clashes, ["contains the address 192.168.1.10 of Node n1"]);
     assert_eq!(report.service_cidrs[1].clashes, ["overlaps the pod network 10.244.0.0/24"]);
@@ -127,12 +127,12 @@ fn report_lists_overlaps_with_nodes_and_pods() {
 fn report_includes_roles_and_pools() {
     let mut objects = cluster();
     let range = |name: &str, first: i32, last: i32, role: &str| json!({"metadata": {"name": name}, "spec": {"firstPort": first, "lastPort": last, "role": role}});
-    objects.port_ranges = read(&[
+    objects.port_ranges = parse_objects(&[
         range("kubernetes", 30000, 30999, "Dynamic"),
         range("static", 31000, 31099, "StaticOnly"),
         range("mine", 30100, 30199, "Excluded"),
     ]);
-    objects.pools = read(&[
+    objects.pools = parse_objects(&[
         json!({"metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.192/28", "10.1.0.0/24"]}}),
     ]);
     let report = report(&objects, &ReportOptions::default());
@@ -151,10 +151,10 @@ fn report_notes_what_it_could_not_check() {
 }
 
 #[test]
-fn report_does_not_call_excluded_ports_or_unchecked_addresses_out_of_range() {
+fn report_omits_excluded_ports_and_unchecked_addresses_from_the_out_of_range_list() {
     let mut objects = cluster();
     objects.cidrs.clear();
-    objects.port_ranges = read(&[
+    objects.port_ranges = parse_objects(&[
         json!({"metadata": {"name": "no"}, "spec": {"firstPort": 30100, "lastPort": 30199, "role": "Excluded"}}),
     ]);
     assert_eq!(

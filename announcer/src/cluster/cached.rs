@@ -56,7 +56,7 @@ pub(super) struct CachedSlice {
 impl Scope {
     pub(super) fn service(&self, service: Service) -> Option<CachedService> {
         is_served(&service, self.class.as_deref()).then(|| CachedService {
-            addresses: virtual_addresses(&service).into_iter().filter(|one| is_unicast(*one)).collect(),
+            addresses: virtual_addresses(&service).into_iter().filter(|ip| is_unicast(*ip)).collect(),
             is_local: spec_of(&service).external_traffic_policy.as_deref() == Some("Local"),
             health_check_port: spec_of(&service).health_check_node_port.and_then(|port| port.try_into().ok()),
             pools: recorded_pools(&service).map(str::to_owned).collect(),
@@ -73,17 +73,17 @@ impl Scope {
     pub(super) fn node(&self, node: Node) -> CachedNode {
         let labels = node.metadata.labels.unwrap_or_default();
         let status = node.status.unwrap_or_default();
-        let is_true = |type_| {
-            let found = status.conditions.iter().flatten().find(|one| one.type_ == type_);
-            found.map(|one| one.status == "True")
+        let condition_is_true = |type_| {
+            let found = status.conditions.iter().flatten().find(|entry| entry.type_ == type_);
+            found.map(|entry| entry.status == "True")
         };
-        let is_unavailable = is_true("NetworkUnavailable") == Some(true);
+        let is_unavailable = condition_is_true("NetworkUnavailable") == Some(true);
         CachedNode {
             id: NodeId::of(&node.metadata.name.unwrap_or_default()),
-            addresses: own_addresses(status.addresses.as_deref().unwrap_or_default()),
+            addresses: interface_addresses(status.addresses.as_deref().unwrap_or_default()),
             is_excluded: is_unavailable || (labels.contains_key(EXCLUDE_LABEL) && !self.ignore_exclude_label),
             is_cordoned: node.spec.is_some_and(|spec| spec.unschedulable == Some(true)),
-            is_ready: is_true("Ready") != Some(false),
+            is_ready: condition_is_true("Ready") != Some(false),
             labels,
         }
     }
@@ -95,7 +95,7 @@ impl Scope {
 /// copied manifest.
 fn announced_addresses(service: &Service) -> Vec<IpAddr> {
     let Some(stored) = condition(service, ANNOUNCED_CONDITION) else { return Vec::new() };
-    match service.metadata.annotations.as_ref().and_then(|all| all.get(ANNOUNCED_RECORD)) {
+    match service.metadata.annotations.as_ref().and_then(|by_key| by_key.get(ANNOUNCED_RECORD)) {
         _ if stored.status == "True" => virtual_addresses(service),
         Some(record) => record.split(',').filter_map(|address| address.parse().ok()).collect(),
         // Releases before 0.5 write no annotation.
@@ -105,11 +105,11 @@ fn announced_addresses(service: &Service) -> Vec<IpAddr> {
 }
 
 /// Returns the addresses that a node certainly has on its interfaces. An `ExternalIP` may belong to a load balancer in front of the node.
-fn own_addresses(listed: &[NodeAddress]) -> Vec<IpAddr> {
-    let is_internal = |one: &NodeAddress| one.type_ == "InternalIP";
+fn interface_addresses(listed: &[NodeAddress]) -> Vec<IpAddr> {
+    let is_internal = |entry: &NodeAddress| entry.type_ == "InternalIP";
     let has_internal = listed.iter().any(is_internal);
-    let own = listed.iter().filter(|one| is_internal(one) || !has_internal);
-    own.filter_map(|one| one.address.parse().ok()).collect()
+    let on_interfaces = listed.iter().filter(|entry| is_internal(entry) || !has_internal);
+    on_interfaces.filter_map(|entry| entry.address.parse().ok()).collect()
 }
 
 const fn is_unicast(address: IpAddr) -> bool {

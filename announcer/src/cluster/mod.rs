@@ -28,8 +28,8 @@ use crate::proxy::until_endpoints_are_served;
 const CONCURRENCY: usize = 4;
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an exiting process tries to correct the conditions of the Services whose addresses it stops announcing without a successor.
-const LAST_WRITES: Duration = Duration::from_secs(10);
-const LAST_WRITES_POLL: Duration = Duration::from_millis(20);
+const FINAL_WRITES_TIMEOUT: Duration = Duration::from_secs(10);
+const FINAL_WRITES_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The caches of one announcer.
 pub(crate) struct Cluster(Arc<Mutex<State>>);
@@ -43,7 +43,7 @@ impl Cluster {
         runtime.follow_kind(Selectors::default(), &state, State::service_event);
         runtime.follow_kind(Selectors::default(), &state, State::slice_event);
         runtime.follow_kind(Selectors::default(), &state, State::node_event);
-        runtime.follow_kind(Selectors::default(), &state, State::own_pool_event);
+        runtime.follow_kind(Selectors::default(), &state, State::load_balancer_pool_event);
         if let Some(namespace) = metallb_namespace {
             let selectors =
                 Selectors { fields: Some(format!("metadata.namespace={namespace}")), labels: None };
@@ -117,9 +117,9 @@ impl Cluster {
                 }
             }
         }
-        let deadline = Instant::now() + LAST_WRITES;
+        let deadline = Instant::now() + FINAL_WRITES_TIMEOUT;
         while !was_stale && Instant::now() < deadline && self.0.lock().has_outdated_condition() {
-            sleep(LAST_WRITES_POLL).await;
+            sleep(FINAL_WRITES_POLL_INTERVAL).await;
         }
     }
 }

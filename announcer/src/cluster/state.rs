@@ -32,7 +32,7 @@ use crate::wire::frame::PORT;
 type Watched<K> = WatchEvent<Lenient<K>>;
 
 /// The state of an address for which the announcers elect a node.
-struct Tracked {
+struct TrackedAddress {
     eligible: Result<Eligible, Obstacle>,
     election_result: ElectionResult,
     /// The advertisements of the last pool that contained the address. They still apply when that pool shrinks or is deleted.
@@ -70,14 +70,14 @@ pub(super) struct State {
     pub(super) services: Cache<CachedService>,
     slices: Cache<CachedSlice>,
     nodes: Cache<CachedNode>,
-    own_pools: Cache<LoadBalancerPool>,
+    load_balancer_pools: Cache<LoadBalancerPool>,
     metallb_pools: Cache<IPAddressPool>,
     advertisements: Cache<L2Advertisement>,
     /// All pools, or `None` if the objects that define them have changed since they were computed.
     pools: Option<Vec<Pool>>,
     services_by_address: BTreeSet<(IpAddr, ObjectName)>,
     slices_by_service: BTreeSet<(ObjectName, ObjectName)>,
-    tracked: BTreeMap<IpAddr, Tracked>,
+    tracked: BTreeMap<IpAddr, TrackedAddress>,
     membership: Membership,
     pub(super) written: BTreeMap<ObjectName, Written>,
     pub(super) sent: BTreeMap<ObjectName, Sent>,
@@ -100,7 +100,7 @@ impl State {
             services: Cache::default(),
             slices: Cache::default(),
             nodes: Cache::default(),
-            own_pools: Cache::default(),
+            load_balancer_pools: Cache::default(),
             metallb_pools: Cache::default(),
             advertisements: Cache::default(),
             pools: None,
@@ -150,7 +150,7 @@ impl State {
             let services = old.iter().chain(&new).filter_map(|service| self.services.get_key_value(service));
             for (name, service) in services.filter(|(_, service)| service.is_local) {
                 // If Services share an address, this Service's condition can change even though the address's candidates stay the same.
-                if service.addresses.iter().any(|address| self.users(*address).count() > 1) {
+                if service.addresses.iter().any(|address| self.services_using(*address).count() > 1) {
                     self.enqueue(name, Event::AddressChanged);
                 }
                 self.outdated.extend(&service.addresses);
@@ -167,25 +167,28 @@ impl State {
         }
     }
 
-    pub(super) fn own_pool_event(&mut self, event: Watched<LoadBalancerPool>) {
-        let changes =
-            self.own_pools.apply(event, |pool| Some(LoadBalancerPool { status: None, ..unversioned(pool) }));
-        self.pools_changed(!changes.is_empty());
+    pub(super) fn load_balancer_pool_event(&mut self, event: Watched<LoadBalancerPool>) {
+        let changes = self
+            .load_balancer_pools
+            .apply(event, |pool| Some(LoadBalancerPool { status: None, ..without_version_metadata(pool) }));
+        self.invalidate_pools_if(!changes.is_empty());
     }
 
     pub(super) fn metallb_pool_event(&mut self, event: Watched<IPAddressPool>) {
-        let changes =
-            self.metallb_pools.apply(event, |pool| Some(IPAddressPool { status: None, ..unversioned(pool) }));
-        self.pools_changed(!changes.is_empty());
+        let changes = self
+            .metallb_pools
+            .apply(event, |pool| Some(IPAddressPool { status: None, ..without_version_metadata(pool) }));
+        self.invalidate_pools_if(!changes.is_empty());
     }
 
     pub(super) fn advertisement_event(&mut self, event: Watched<L2Advertisement>) {
-        let changes = self.advertisements.apply(event, |advertisement| Some(unversioned(advertisement)));
-        self.pools_changed(!changes.is_empty());
+        let changes =
+            self.advertisements.apply(event, |advertisement| Some(without_version_metadata(advertisement)));
+        self.invalidate_pools_if(!changes.is_empty());
     }
 
-    fn pools_changed(&mut self, is_change: bool) {
-        if is_change {
+    fn invalidate_pools_if(&mut self, has_changed: bool) {
+        if has_changed {
             self.pools = None;
             self.are_all_outdated = true;
             self.changed.notify_one();
@@ -217,14 +220,18 @@ impl State {
     /// Computes the candidates of the outdated addresses.
     pub(super) fn refresh(&mut self) {
         self.pools.get_or_insert_with(|| {
-            Pool::all(self.own_pools.values(), self.metallb_pools.values(), self.advertisements.values())
+            Pool::all(
+                self.load_balancer_pools.values(),
+                self.metallb_pools.values(),
+                self.advertisements.values(),
+            )
         });
         if std::mem::take(&mut self.are_all_outdated) {
             self.outdated.extend(self.services_by_address.iter().map(|(address, _)| *address));
         }
         for address in std::mem::take(&mut self.outdated) {
             let old = self.tracked.remove(&address);
-            let mut new = self.track(address, old.as_ref());
+            let mut new = self.compute_address_state(address, old.as_ref());
             let eligible = new.as_ref().map(|new| new.eligible.clone());
             if old.as_ref().map(|old| &old.eligible) != eligible.as_ref() {
                 self.changes.push((address, eligible.map(Result::unwrap_or_default)));
@@ -235,10 +242,10 @@ impl State {
                     new.election_result = ElectionResult::Electing;
                 }
                 let [before, after] =
-                    [&old, &new].map(|tracked| tracked.as_ref().map(|one| &one.election_result));
-                self.record(address, before, after);
+                    [&old, &new].map(|tracked| tracked.as_ref().map(|state| &state.election_result));
+                self.report_election_change(address, before, after);
                 let no_endpoints = Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false });
-                let count = |tracked: &Option<Tracked>| {
+                let count = |tracked: &Option<TrackedAddress>| {
                     i64::from(tracked.as_ref().is_some_and(|tracked| tracked.eligible == no_endpoints))
                 };
                 self.metrics.without_endpoints.inc_by(count(&new) - count(&old));
@@ -247,20 +254,23 @@ impl State {
         }
     }
 
-    fn users(&self, address: IpAddr) -> impl Iterator<Item = (&ObjectName, &CachedService)> {
-        let from = self.services_by_address.range((address, ObjectName::new("", ""))..);
-        from.take_while(move |(used, _)| *used == address)
+    fn services_using(&self, address: IpAddr) -> impl Iterator<Item = (&ObjectName, &CachedService)> {
+        let entries = self.services_by_address.range((address, ObjectName::new("", ""))..);
+        entries
+            .take_while(move |(used, _)| *used == address)
             .filter_map(|(_, name)| self.services.get_key_value(name))
     }
 
     /// Computes the state of an address from the caches. Returns `None` if the announcer does not manage the address.
-    fn track(&self, address: IpAddr, old: Option<&Tracked>) -> Option<Tracked> {
+    fn compute_address_state(&self, address: IpAddr, old: Option<&TrackedAddress>) -> Option<TrackedAddress> {
         let pool = self.pools.iter().flatten().find(|pool| pool.contains(address));
-        let services: Vec<_> =
-            self.users(address).filter(|(_, service)| pool.is_some() || service.is_assigned).collect();
+        let services: Vec<_> = self
+            .services_using(address)
+            .filter(|(_, service)| pool.is_some() || service.is_assigned)
+            .collect();
         let (_, first) = services.first()?;
         let stored = first.announced.as_ref();
-        let of_recorded_pool = || {
+        let recorded_pool_advertisements = || {
             let is_recorded = |pool: &&Pool| {
                 first.pools.contains(&pool.name)
                     && pool.ranges.iter().any(|range| range.first.is_ipv4() == address.is_ipv4())
@@ -269,14 +279,14 @@ impl State {
         };
         let advertisements = (pool.map(|pool| pool.advertisements.clone()))
             .or_else(|| old?.advertisements.clone())
-            .or_else(of_recorded_pool)
+            .or_else(recorded_pool_advertisements)
             .or_else(|| stored.filter(|stored| stored.reason == NO_ADVERTISEMENT).map(|_| Vec::new()));
         let is_listed = services.iter().any(|(_, service)| service.announced_addresses.contains(&address));
         // An address that first appears after this process has joined the election counts as never announced, even if a restored or
         // outdated status lists it as announced.
         let was_announced = old.map_or(is_listed && !self.membership.has_joined, |old| old.was_announced);
         let eligible = self.eligible(address, &services, advertisements.as_deref());
-        Some(Tracked {
+        Some(TrackedAddress {
             eligible: eligible.map(|eligible| Eligible { was_announced, ..eligible }),
             election_result: old.map_or(ElectionResult::Electing, |old| old.election_result.clone()),
             advertisements,
@@ -297,21 +307,29 @@ impl State {
         }
         let users = services.iter().map(|(name, service)| User {
             labels: &service.labels,
-            local_endpoints: service.is_local.then(|| self.endpoints(name, address)),
+            local_endpoints: service.is_local.then(|| self.best_endpoints_by_node(name, address)),
         });
         let users: Vec<_> = users.collect();
-        let own = NodeId::of(&self.scope.node_name);
+        let own_node_id = NodeId::of(&self.scope.node_name);
         let seed = services.first().map_or(0, |(name, _)| xxh3_64(name.to_string().as_bytes()));
-        let anywhere = [Advertisement::default()];
-        let mut found =
-            eligible(&users, advertisements.unwrap_or(&anywhere), self.nodes.values(), (own, seed))?;
+        let unrestricted = [Advertisement::default()];
+        let mut found = eligible(
+            &users,
+            advertisements.unwrap_or(&unrestricted),
+            self.nodes.values(),
+            (own_node_id, seed),
+        )?;
         found.interfaces.needs_subnet = advertisements.is_none() && found.interfaces.automatic;
 
         let own_node = self.nodes.get(&ObjectName::new("", self.scope.node_name.as_str()));
         let own_ip =
             own_node.and_then(|node| node.addresses.iter().find(|ip| ip.is_ipv4() == address.is_ipv4()));
         for (user, (_, service)) in users.iter().zip(services) {
-            if user.local_endpoints.as_ref().is_some_and(|all| all.get(&own) == Some(&Endpoint::Ready)) {
+            if user
+                .local_endpoints
+                .as_ref()
+                .is_some_and(|by_node| by_node.get(&own_node_id) == Some(&Endpoint::Ready))
+            {
                 let port = own_ip.zip(service.health_check_port);
                 found.health_checks.extend(port.map(|(ip, port)| SocketAddr::new(*ip, port)));
             }
@@ -320,10 +338,10 @@ impl State {
     }
 
     /// The best endpoint of a Service on each node, in the IP family of `address`.
-    fn endpoints(&self, service: &ObjectName, address: IpAddr) -> BTreeMap<NodeId, Endpoint> {
-        let from = self.slices_by_service.range((service.clone(), ObjectName::new("", ""))..);
+    fn best_endpoints_by_node(&self, service: &ObjectName, address: IpAddr) -> BTreeMap<NodeId, Endpoint> {
+        let entries = self.slices_by_service.range((service.clone(), ObjectName::new("", ""))..);
         let slices =
-            from.take_while(|(owner, _)| owner == service).filter_map(|(_, name)| self.slices.get(name));
+            entries.take_while(|(owner, _)| owner == service).filter_map(|(_, name)| self.slices.get(name));
         let mut best = BTreeMap::new();
         for (node, endpoint) in
             slices.filter(|slice| slice.is_ipv4 == address.is_ipv4()).flat_map(|slice| &slice.endpoints)
@@ -338,7 +356,7 @@ impl State {
         for (address, new) in election_results {
             let Some(tracked) = self.tracked.get_mut(&address) else { continue };
             let old = std::mem::replace(&mut tracked.election_result, new.clone());
-            self.record(address, Some(&old), Some(&new));
+            self.report_election_change(address, Some(&old), Some(&new));
         }
     }
 
@@ -371,8 +389,8 @@ impl State {
         }
         for (address, to, is_active) in changes {
             self.metrics.set_forwarding(address, &to, is_active);
-            let user = self.users(address).next();
-            let (namespace, service) = user.map(|(name, _)| (&*name.namespace, &*name.name)).unzip();
+            let first_service = self.services_using(address).next();
+            let (namespace, service) = first_service.map(|(name, _)| (&*name.namespace, &*name.name)).unzip();
             if is_active {
                 tracing::info!(namespace, service, %address, to, "forwarding established connections");
             } else {
@@ -388,20 +406,25 @@ impl State {
             let sent = self.sent.get(name);
             let is_in_flight = sent.is_some_and(|sent| sent.replaces == service.resource_version);
             let written = self.written.get(name).map(|written| &written.verdict.message);
-            let own = [sent.map(|sent| &sent.message), written];
+            let own_messages = [sent.map(|sent| &sent.message), written];
             let stored = service.announced.as_ref().filter(|stored| stored.status == "True");
-            let is_stored = stored.is_some_and(|stored| own.contains(&Some(&stored.message)));
+            let is_stored = stored.is_some_and(|stored| own_messages.contains(&Some(&stored.message)));
             first.is_some_and(|first| first.election_result == ElectionResult::Abandoned)
                 && (is_in_flight || is_stored)
         })
     }
 
     /// Logs a change of an address's election result, updates the metrics, and enqueues the Services that use the address.
-    fn record(&self, address: IpAddr, old: Option<&ElectionResult>, new: Option<&ElectionResult>) {
+    fn report_election_change(
+        &self,
+        address: IpAddr,
+        old: Option<&ElectionResult>,
+        new: Option<&ElectionResult>,
+    ) {
         self.metrics.update(address, old, new);
         let node = self.scope.node_name.as_str();
-        let user = self.users(address).next().map(|(name, _)| name);
-        let (namespace, service) = user.map(|name| (&*name.namespace, &*name.name)).unzip();
+        let first_service = self.services_using(address).next().map(|(name, _)| name);
+        let (namespace, service) = first_service.map(|name| (&*name.namespace, &*name.name)).unzip();
         match (old, new) {
             (Some(ElectionResult::Held { .. }), Some(ElectionResult::Held { .. })) => {}
             (_, Some(ElectionResult::Held { interfaces, .. })) => {
@@ -412,7 +435,7 @@ impl State {
             }
             _ => {}
         }
-        for (name, _) in self.users(address) {
+        for (name, _) in self.services_using(address) {
             self.enqueue(name, Event::AddressChanged);
         }
     }
@@ -420,7 +443,8 @@ impl State {
     /// Returns the desired condition of a Service. Call [`Self::refresh`] first.
     pub(super) fn wanted(&self, name: &ObjectName, service: &CachedService) -> Wanted {
         let states = service.addresses.iter().filter_map(|&address| {
-            let Tracked { eligible, election_result, advertisements, .. } = self.tracked.get(&address)?;
+            let TrackedAddress { eligible, election_result, advertisements, .. } =
+                self.tracked.get(&address)?;
             let holder = match election_result {
                 ElectionResult::Held { .. } => Some(NodeId::of(&self.scope.node_name)),
                 ElectionResult::HeldBy(node, _) => Some(*node),
@@ -428,9 +452,11 @@ impl State {
             };
             // A node that holds the address but is no longer a candidate is about to be replaced.
             let mut candidates = eligible.iter().flat_map(|eligible| &eligible.candidates);
-            let holder =
-                holder.filter(|holder| service.is_local && candidates.any(|one| one.node == *holder));
-            let serves = |node| self.endpoints(name, address).get(&node).is_some_and(|best| best.serves());
+            let holder = holder
+                .filter(|holder| service.is_local && candidates.any(|candidate| candidate.node == *holder));
+            let serves = |node| {
+                self.best_endpoints_by_node(name, address).get(&node).is_some_and(|best| best.serves())
+            };
             let is_held_for_others = holder.is_some_and(|holder| !serves(holder));
             let (obstacle, advertisements) = (eligible.as_ref().err(), advertisements.as_deref());
             Some(AddressState { address, obstacle, election_result, advertisements, is_held_for_others })
@@ -452,14 +478,14 @@ impl State {
 
     /// Returns the value of the annotation that lists the addresses of a Service that need no further check for conflicts.
     pub(super) fn announced_record(&self, service: &CachedService) -> Option<String> {
-        let is_announced = |address: &&IpAddr| match self.tracked.get(address).map(|one| &one.election_result)
-        {
-            Some(ElectionResult::Held { .. } | ElectionResult::HeldBy(..) | ElectionResult::Abandoned) => {
-                true
-            }
-            Some(ElectionResult::Conflict(_)) | None => false,
-            Some(_) => service.announced_addresses.contains(address),
-        };
+        let is_announced =
+            |address: &&IpAddr| match self.tracked.get(address).map(|state| &state.election_result) {
+                Some(
+                    ElectionResult::Held { .. } | ElectionResult::HeldBy(..) | ElectionResult::Abandoned,
+                ) => true,
+                Some(ElectionResult::Conflict(_)) | None => false,
+                Some(_) => service.announced_addresses.contains(address),
+            };
         let listed: Vec<_> = service.addresses.iter().filter(is_announced).map(IpAddr::to_string).collect();
         (!listed.is_empty()).then(|| listed.join(","))
     }
@@ -476,7 +502,7 @@ impl State {
 }
 
 /// Returns the object without the metadata that changes with every status update.
-fn unversioned<K: kube::Resource>(mut object: K) -> K {
+fn without_version_metadata<K: kube::Resource>(mut object: K) -> K {
     let meta = object.meta_mut();
     meta.resource_version = None;
     meta.managed_fields = None;

@@ -18,7 +18,7 @@ impl Planner<'_> {
         }
         let pool = self.allocator.pool_of(address).ok_or_else(|| {
             Problem::new(Reason::OutsideOfPools, format!("{address} is in no pool; add it to one"))
-                .with_fault_of(self.allocator.pools())
+                .with_first_fault_of(self.allocator.pools())
         })?;
         self.check_access(address, pool)?;
         Ok(pool)
@@ -91,7 +91,7 @@ impl Planner<'_> {
         }
         if !self.is_selected_by(pool) {
             let message = format!("{address} is in {pool}, which does not select this Service");
-            return Err(Problem::new(Reason::NotSelected, message).with_fault_of([pool]));
+            return Err(Problem::new(Reason::NotSelected, message).with_first_fault_of([pool]));
         }
         Ok(())
     }

@@ -36,7 +36,7 @@ impl Planner<'_> {
             .chain(self.free_addresses(&pools, kind).filter(is_not_avoided))
             .chain(self.allocator.avoided.keys().copied().filter(is_in_pools))
             .find(|address| self.check_new(*address).is_ok())
-            .ok_or_else(|| self.pool_full(&pools, family))
+            .ok_or_else(|| self.pool_full_problem(&pools, family))
     }
 
     /// The address that is reserved for the Service, unless the Service requests a pool that does not contain that address.
@@ -81,7 +81,7 @@ impl Planner<'_> {
             pools.retain(|(_, pool)| condition(pool));
             if pools.is_empty() {
                 let accepted = self.allocator.pools().filter(|pool| self.request.accepts_pool(pool));
-                return Err(Problem::new(Reason::NoPool, message).with_fault_of(accepted));
+                return Err(Problem::new(Reason::NoPool, message).with_first_fault_of(accepted));
             }
             Ok(())
         };
@@ -106,21 +106,21 @@ impl Planner<'_> {
         Ok(pools)
     }
 
-    fn pool_full(&self, pools: &[(PoolId, &Pool)], family: Family) -> Problem {
+    fn pool_full_problem(&self, pools: &[(PoolId, &Pool)], family: Family) -> Problem {
         let pools: Vec<&Pool> = pools.iter().map(|(_, pool)| *pool).collect();
         let describe = |pool: &&Pool| {
             let withheld = self.allocator.withheld(pool, family, self.now);
             if withheld.count() == 0 { pool.to_string() } else { format!("{pool} ({withheld})") }
         };
         let names = pools.iter().take(MAX_LISTED_POOLS).map(describe).collect::<Vec<_>>().join(" or ");
-        let remedy = self.remedy_for_full(&pools, family);
+        let remedy = self.remedy_for_full_pools(&pools, family);
         let message = format!("no {} address is free in {names}; {remedy}", family.as_str());
-        Problem::new(Reason::PoolFull, message).with_fault_of(pools)
+        Problem::new(Reason::PoolFull, message).with_first_fault_of(pools)
     }
 
     /// Names an exclusion or another pool that overlaps the full pools, because an overlap leaves those pools fewer addresses than they
     /// list.
-    fn remedy_for_full(&self, pools: &[&Pool], family: Family) -> String {
+    fn remedy_for_full_pools(&self, pools: &[&Pool], family: Family) -> String {
         let overlaps = |other: AddressRange| {
             pools.iter().flat_map(|pool| pool.ranges_of(family)).any(|range| range.overlaps(other))
         };

@@ -7,7 +7,7 @@ use service_api::crds::Role;
 use super::*;
 use crate::plan::{TakenBefore, WholeRanges};
 
-fn fill(cluster: &Cluster, spec: Value, before: &TakenBefore) -> Result<Value, PlanError> {
+fn fill_missing(cluster: &Cluster, spec: Value, before: &TakenBefore) -> Result<Value, PlanError> {
     let mut service = service("web", spec);
     let mut rng = StdRng::seed_from_u64(3);
     cluster.ledger.plan_missing(&mut service, before, &mut WholeRanges(&mut rng))?;
@@ -28,7 +28,7 @@ fn plan_missing_keeps_stored_values_and_reuses_earlier_allocations() {
         "ports": [{"name": "a", "port": 53, "protocol": "TCP"}, {"name": "b", "port": 53, "protocol": "UDP"},
             {"name": "c", "port": 80, "nodePort": 30010}],
     });
-    let filled = fill(&cluster, local, &before).unwrap();
+    let filled = fill_missing(&cluster, local, &before).unwrap();
     assert_eq!(filled["clusterIPs"], json!(["10.96.0.9", "fd00::77"]));
     let ports: Vec<&Value> = filled["ports"].as_array().unwrap().iter().map(|p| &p["nodePort"]).collect();
     assert_eq!(ports, [&json!(30003), &json!(30003), &json!(30010)]);
@@ -36,9 +36,9 @@ fn plan_missing_keeps_stored_values_and_reuses_earlier_allocations() {
 }
 
 #[rstest]
-#[case::gained(dual(), &["IPv4"], &["10.96.0.9"])]
-#[case::gained_while_pending(dual(), &["IPv4"], &[])]
-#[case::lost(single(), &["IPv4", "IPv6"], &["10.96.0.9", "fd00::9"])]
+#[case::gained(dual_stack_cluster(), &["IPv4"], &["10.96.0.9"])]
+#[case::gained_while_pending(dual_stack_cluster(), &["IPv4"], &[])]
+#[case::lost(single_stack_cluster(), &["IPv4", "IPv6"], &["10.96.0.9", "fd00::9"])]
 fn plan_missing_does_not_convert_prefer_dual_stack_when_the_cluster_changes_families(
     #[case] cluster: Cluster,
     #[case] families: &[&str],
@@ -48,7 +48,7 @@ fn plan_missing_does_not_convert_prefer_dual_stack_when_the_cluster_changes_fami
         "type": "NodePort", "ports": [{"port": 80}], "ipFamilyPolicy": "PreferDualStack",
         "ipFamilies": families, "clusterIP": ips.first(), "clusterIPs": ips,
     });
-    let filled = fill(&cluster, spec, &TakenBefore::default()).unwrap();
+    let filled = fill_missing(&cluster, spec, &TakenBefore::default()).unwrap();
     assert_eq!(filled["ipFamilies"], json!(families));
     assert_eq!(filled["clusterIPs"].as_array().unwrap().len(), families.len());
     assert!(filled["ports"][0]["nodePort"].is_number(), "{filled}");
@@ -56,8 +56,12 @@ fn plan_missing_does_not_convert_prefer_dual_stack_when_the_cluster_changes_fami
 
 #[test]
 fn plan_missing_gives_both_families_to_prefer_dual_stack_without_families() {
-    let filled =
-        fill(&dual(), json!({"ipFamilyPolicy": "PreferDualStack"}), &TakenBefore::default()).unwrap();
+    let filled = fill_missing(
+        &dual_stack_cluster(),
+        json!({"ipFamilyPolicy": "PreferDualStack"}),
+        &TakenBefore::default(),
+    )
+    .unwrap();
     assert_eq!(filled["ipFamilies"], json!(["IPv4", "IPv6"]));
 }
 
@@ -81,7 +85,7 @@ fn plan_missing_leaves_the_service_unchanged_in_a_full_range() {
 #[case(json!({"clusterIP": "None", "clusterIPs": ["None"], "selector": {"a": "b"}}))]
 fn plan_missing_gives_no_address_to_a_service_that_needs_none(#[case] spec: Value) {
     let cluster = Cluster::new(&["10.96.0.0/24"], "30000-30019");
-    let filled = fill(&cluster, spec, &TakenBefore::default()).unwrap();
+    let filled = fill_missing(&cluster, spec, &TakenBefore::default()).unwrap();
     assert!(filled.get("clusterIP").is_none_or(|ip| ip == "None"), "{filled}");
 }
 
@@ -97,7 +101,8 @@ fn plan_missing_skips_earlier_allocations_that_the_ranges_no_longer_allow() {
     cluster.ledger.ports.set_range("static", "30001-30001".parse().unwrap(), Role::StaticOnly, None);
     let before =
         TakenBefore { addresses: vec![ip("10.97.0.50")], ports: vec![30000, 30001], health_checks: vec![] };
-    let filled = fill(&cluster, json!({"type": "NodePort", "ports": [{"port": 80}]}), &before).unwrap();
+    let filled =
+        fill_missing(&cluster, json!({"type": "NodePort", "ports": [{"port": 80}]}), &before).unwrap();
     assert!(filled["clusterIP"].as_str().unwrap().starts_with("10.96.0."), "{filled}");
     assert_eq!(filled["ports"][0]["nodePort"], 30002);
 }
@@ -110,7 +115,7 @@ fn plan_missing_does_not_share_a_node_port_whose_protocol_another_port_uses() {
         {"name": "b", "port": 80, "protocol": "UDP", "nodePort": 30000},
         {"name": "c", "port": 53, "protocol": "UDP"},
     ]});
-    assert_eq!(fill(&cluster, spec, &TakenBefore::default()).unwrap()["ports"][2]["nodePort"], 30001);
+    assert_eq!(fill_missing(&cluster, spec, &TakenBefore::default()).unwrap()["ports"][2]["nodePort"], 30001);
 }
 
 #[test]
@@ -122,7 +127,7 @@ fn plan_missing_does_not_share_a_node_port_whose_protocol_another_service_holds(
     let spec = json!({"type": "NodePort", "ports": [
         {"name": "a", "port": 53, "nodePort": 30000}, {"name": "b", "port": 53, "protocol": "UDP"},
     ]});
-    assert_eq!(fill(&cluster, spec, &TakenBefore::default()).unwrap()["ports"][1]["nodePort"], 30001);
+    assert_eq!(fill_missing(&cluster, spec, &TakenBefore::default()).unwrap()["ports"][1]["nodePort"], 30001);
 }
 
 #[test]

@@ -97,11 +97,11 @@ fn service(name: &str, spec: Value) -> Service {
         .unwrap()
 }
 
-fn dual() -> Cluster {
+fn dual_stack_cluster() -> Cluster {
     Cluster::new(&["10.96.0.0/24", "fd00:10:96::/112"], "30000-32767")
 }
 
-fn single() -> Cluster {
+fn single_stack_cluster() -> Cluster {
     Cluster::new(&["10.96.0.0/24"], "30000-32767")
 }
 
@@ -118,21 +118,21 @@ fn ip(text: &str) -> IpAddr {
 #[case(json!({"clusterIP": "None", "selector": {"a": "b"}}), 0)]
 #[case(json!({"type": "ExternalName", "externalName": "x.y"}), 0)]
 fn create_allocates_an_address_for_each_family(#[case] spec: Value, #[case] expected: usize) {
-    let mut cluster = dual();
+    let mut cluster = dual_stack_cluster();
     let plan = cluster.create("a", spec).unwrap();
     assert_eq!(plan.take_addresses.len(), expected);
     if expected > 0 {
         assert_eq!(plan.take_addresses, cluster.ips("a"));
     }
     assert_eq!(cluster.allocated(), (expected as u64, 0));
-    let back = cluster.delete("a");
-    assert_eq!(back.release_addresses, plan.take_addresses);
+    let deletion = cluster.delete("a");
+    assert_eq!(deletion.release_addresses, plan.take_addresses);
     assert_eq!(cluster.allocated(), (0, 0));
 }
 
 #[test]
 fn create_accepts_requested_addresses_in_either_order() {
-    let mut cluster = dual();
+    let mut cluster = dual_stack_cluster();
     let both =
         |a: &str, b: &str| json!({"clusterIP": a, "clusterIPs": [a, b], "ipFamilyPolicy": "PreferDualStack"});
     cluster.create("a", both("10.96.0.10", "fd00:10:96::10")).unwrap();
@@ -154,10 +154,10 @@ fn create_accepts_requested_addresses_in_either_order() {
 #[case(&["10.96.0.5", "fd00:10:96::c"], "10.96.0.5", "provided IP is already allocated")]
 fn create_with_one_bad_address_allocates_neither(
     #[case] ips: &[&str],
-    #[case] blamed: &str,
+    #[case] bad_address: &str,
     #[case] why: &str,
 ) {
-    let mut cluster = dual();
+    let mut cluster = dual_stack_cluster();
     let taken = json!({
         "clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5", "fd00:10:96::b"], "ipFamilyPolicy": "RequireDualStack",
     });
@@ -168,7 +168,7 @@ fn create_with_one_bad_address_allocates_neither(
         let before = cluster.allocated();
         let error = cluster.create("bad", bad.clone()).unwrap_err();
         let expected =
-            format!("spec.clusterIPs: Invalid value: {list}: failed to allocate IP {blamed}: {why}");
+            format!("spec.clusterIPs: Invalid value: {list}: failed to allocate IP {bad_address}: {why}");
         assert_eq!(error.to_string(), expected);
         assert!(matches!(error, PlanError::Invalid(_)));
         assert_eq!(cluster.allocated(), before);
@@ -182,7 +182,7 @@ fn create_with_one_bad_address_allocates_neither(
 
 #[test]
 fn update_with_a_bad_second_address_keeps_the_first() {
-    let mut cluster = dual();
+    let mut cluster = dual_stack_cluster();
     cluster.create("a", json!({"clusterIP": "10.96.0.11"})).unwrap();
     let change = json!({"clusterIPs": ["10.96.0.11", "fd00::b"], "ipFamilyPolicy": "RequireDualStack"});
     let error = cluster.change("a", change).unwrap_err().to_string();
@@ -224,44 +224,47 @@ fn create_in_a_full_range_is_an_internal_error() {
 
 #[test]
 fn update_adds_and_releases_the_second_address() {
-    let mut cluster = dual();
+    let mut cluster = dual_stack_cluster();
     cluster.create("a", json!({"clusterIP": "10.96.0.10"})).unwrap();
-    let up = cluster.change("a", json!({"ipFamilyPolicy": "PreferDualStack"})).unwrap();
-    assert_eq!(cluster.ips("a"), [ip("10.96.0.10"), up.take_addresses[0]]);
+    let upgrade = cluster.change("a", json!({"ipFamilyPolicy": "PreferDualStack"})).unwrap();
+    assert_eq!(cluster.ips("a"), [ip("10.96.0.10"), upgrade.take_addresses[0]]);
     assert_eq!(cluster.allocated().0, 2);
-    let down = cluster.change("a", json!({"ipFamilyPolicy": "SingleStack"})).unwrap();
-    assert_eq!(down.release_addresses, up.take_addresses);
+    let downgrade = cluster.change("a", json!({"ipFamilyPolicy": "SingleStack"})).unwrap();
+    assert_eq!(downgrade.release_addresses, upgrade.take_addresses);
     assert_eq!(cluster.ips("a"), [ip("10.96.0.10")]);
     let chosen =
         json!({"clusterIPs": ["10.96.0.10", "fd00:10:96::10"], "ipFamilyPolicy": "RequireDualStack"});
-    let up = cluster.change("a", chosen).unwrap();
-    assert_eq!(up.take_addresses, [ip("fd00:10:96::10")]);
+    let upgrade = cluster.change("a", chosen).unwrap();
+    assert_eq!(upgrade.take_addresses, [ip("fd00:10:96::10")]);
     assert!(cluster.change("a", json!({"selector": {"x": "y"}})).unwrap().is_empty());
 }
 
 #[test]
 fn update_to_and_from_external_name_releases_and_allocates() {
-    let mut cluster = dual();
+    let mut cluster = dual_stack_cluster();
     cluster
         .create("a", json!({"clusterIP": "10.96.0.10", "type": "ClusterIP", "ports": [{"port": 80}]}))
         .unwrap();
-    let wiped = json!({
+    let external_name_spec = json!({
         "type": "ExternalName", "externalName": "x.y", "clusterIP": null, "clusterIPs": null,
         "ipFamilies": null, "ipFamilyPolicy": null,
     });
-    let gone = cluster.change("a", wiped.clone()).unwrap();
-    assert_eq!(gone.release_addresses, [ip("10.96.0.10")]);
+    let to_external_name = cluster.change("a", external_name_spec.clone()).unwrap();
+    assert_eq!(to_external_name.release_addresses, [ip("10.96.0.10")]);
     assert_eq!(cluster.allocated(), (0, 0));
-    let back = cluster.change("a", json!({"type": "NodePort"})).unwrap();
-    assert_eq!((back.take_addresses.len(), back.take_ports.len()), (1, 1));
-    let gone = cluster.change("a", wiped).unwrap();
-    assert_eq!((gone.release_addresses, gone.release_ports.len()), (back.take_addresses, 1));
+    let to_node_port = cluster.change("a", json!({"type": "NodePort"})).unwrap();
+    assert_eq!((to_node_port.take_addresses.len(), to_node_port.take_ports.len()), (1, 1));
+    let to_external_name = cluster.change("a", external_name_spec).unwrap();
+    assert_eq!(
+        (to_external_name.release_addresses, to_external_name.release_ports.len()),
+        (to_node_port.take_addresses, 1)
+    );
     assert_eq!(cluster.allocated(), (0, 0));
 }
 
 #[test]
 fn update_of_a_headless_service_allocates_nothing() {
-    let mut cluster = dual();
+    let mut cluster = dual_stack_cluster();
     cluster.create("h", json!({"clusterIP": "None", "selector": {"a": "b"}})).unwrap();
     for policy in ["RequireDualStack", "SingleStack"] {
         assert!(cluster.change("h", json!({"ipFamilyPolicy": policy})).unwrap().is_empty());
@@ -271,7 +274,7 @@ fn update_of_a_headless_service_allocates_nothing() {
 
 #[test]
 fn delete_releases_an_address_of_a_removed_range() {
-    let mut cluster = single();
+    let mut cluster = single_stack_cluster();
     let extra = ["10.200.0.0/24".parse().unwrap()];
     cluster.ledger.addresses.set_range("extra", &extra, RangeState::Ready).unwrap();
     cluster.create("a", json!({"clusterIP": "10.200.0.5"})).unwrap();
@@ -285,9 +288,9 @@ fn delete_releases_an_address_of_a_removed_range() {
 
 #[test]
 fn dry_run_returns_placeholders_and_an_empty_plan() {
-    let mut cluster = dual();
+    let mut cluster = dual_stack_cluster();
     cluster.create("a", json!({"clusterIP": "10.96.0.10", "type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]})).unwrap();
-    let mut dry = |spec: Value| {
+    let mut dry_run_create = |spec: Value| {
         let mut service = service("d", spec);
         let options = PlanOptions { dry_run: true };
         let plan = cluster.ledger.plan_create(&mut service, &mut cluster.rng, options)?;
@@ -298,23 +301,23 @@ fn dry_run_returns_placeholders_and_an_empty_plan() {
     };
     let ports = json!([{"name": "x", "port": 80}, {"name": "y", "port": 81}]);
     assert_eq!(
-        dry(json!({"ipFamilyPolicy": "RequireDualStack"})),
+        dry_run_create(json!({"ipFamilyPolicy": "RequireDualStack"})),
         Ok(("10.96.0.0,fd00:10:96::".into(), vec![], 0))
     );
-    assert_eq!(dry(json!({"clusterIP": "10.96.0.10"})), Ok(("10.96.0.10".into(), vec![], 0)));
+    assert_eq!(dry_run_create(json!({"clusterIP": "10.96.0.10"})), Ok(("10.96.0.10".into(), vec![], 0)));
     assert_eq!(
-        dry(json!({"type": "NodePort", "ports": ports})),
+        dry_run_create(json!({"type": "NodePort", "ports": ports})),
         Ok(("10.96.0.0".into(), vec![32769, 32770], 0))
     );
     assert_eq!(
-        dry(json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": ports})),
+        dry_run_create(json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": ports})),
         Ok(("10.96.0.0".into(), vec![32769, 32770], 32771))
     );
     assert_eq!(
-        dry(json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 80}]})),
+        dry_run_create(json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 80}]})),
         Ok(("10.96.0.0".into(), vec![80], 0))
     );
-    let taken = dry(json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}));
+    let taken = dry_run_create(json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}));
     assert_eq!(
         taken.unwrap_err().to_string(),
         "spec.ports[0].nodePort: Invalid value: 30080: provided port is already allocated"
@@ -323,7 +326,7 @@ fn dry_run_returns_placeholders_and_an_empty_plan() {
 
 #[test]
 fn create_leaves_a_rejected_service_unchanged() {
-    let mut cluster = single();
+    let mut cluster = single_stack_cluster();
     let requested = json!({"type": "NodePort", "ports": [{"port": 80}, {"port": 81, "nodePort": 80}]});
     let mut rejected = service("a", requested);
     let before = rejected.clone();
@@ -334,7 +337,7 @@ fn create_leaves_a_rejected_service_unchanged() {
 
 #[test]
 fn commit_is_idempotent() {
-    let mut cluster = dual();
+    let mut cluster = dual_stack_cluster();
     let plan = cluster.create("a", json!({"type": "NodePort", "ports": [{"port": 80}]})).unwrap();
     cluster.ledger.commit(&plan);
     assert_eq!(cluster.allocated(), (1, 1));
@@ -345,7 +348,7 @@ fn commit_is_idempotent() {
 
 #[test]
 fn create_chooses_addresses_from_the_upper_band() {
-    let mut cluster = single();
+    let mut cluster = single_stack_cluster();
     let prefix: ServicePrefix = "10.96.0.0/24".parse().unwrap();
     for n in 0..150 {
         cluster.create(&format!("s{n}"), json!({})).unwrap();

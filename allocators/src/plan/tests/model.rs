@@ -79,10 +79,10 @@ impl Manifest {
 }
 
 /// The spec of an update to `manifest`. It keeps the addresses and the health check node port of `old`, as an API server does.
-fn carried_over(old: &ServiceSpec, manifest: &Manifest) -> Value {
+fn updated_spec(old: &ServiceSpec, manifest: &Manifest) -> Value {
     let mut spec = manifest.spec();
-    let keeps = |spec: &Value| spec["type"] != "ExternalName";
-    if keeps(&spec) && needs_cluster_ip(old) {
+    let can_have_cluster_ip = |spec: &Value| spec["type"] != "ExternalName";
+    if can_have_cluster_ip(&spec) && needs_cluster_ip(old) {
         spec["clusterIP"] = json!(old.cluster_ip);
         spec["clusterIPs"] = json!(old.cluster_ips);
         if spec["ipFamilyPolicy"].is_null() {
@@ -96,7 +96,7 @@ fn carried_over(old: &ServiceSpec, manifest: &Manifest) -> Value {
 }
 
 /// The values of all Services. The test fails if two Services have the same value.
-fn held(cluster: &Cluster) -> Result<(BTreeSet<IpAddr>, BTreeSet<u16>), TestCaseError> {
+fn held_values(cluster: &Cluster) -> Result<(BTreeSet<IpAddr>, BTreeSet<u16>), TestCaseError> {
     let (mut addresses, mut ports) = (BTreeSet::new(), BTreeSet::new());
     for (name, service) in &cluster.services {
         let spec = service.spec.as_ref().unwrap();
@@ -116,7 +116,7 @@ fn held(cluster: &Cluster) -> Result<(BTreeSet<IpAddr>, BTreeSet<u16>), TestCase
 }
 
 fn check_allocations(cluster: &Cluster) -> Result<(), TestCaseError> {
-    let (addresses, ports) = held(cluster)?;
+    let (addresses, ports) = held_values(cluster)?;
     for usage in cluster.ledger.addresses.usage() {
         let inside = addresses.iter().filter(|a| usage.prefix.offset(**a).is_some()).count() as u64;
         prop_assert_eq!(usage.allocated, inside);
@@ -141,7 +141,7 @@ fn usage(ledger: &Allocations) -> Vec<crate::RangeUsage> {
 }
 
 /// The usage of allocations that are rebuilt from the stored Services.
-fn rebuilt(cluster: &Cluster) -> (Vec<crate::RangeUsage>, u64) {
+fn rebuilt_usage(cluster: &Cluster) -> (Vec<crate::RangeUsage>, u64) {
     let mut ledger = Cluster::new(&["10.96.0.0/28", "fd00::/125"], "30000-30019").ledger;
     let extra: Vec<_> = cluster.ledger.addresses.usage().skip(1).map(|u| u.prefix).collect();
     for service in cluster.services.values() {
@@ -173,7 +173,7 @@ proptest! {
                     let name = format!("s{n}");
                     match cluster.services.get(&name).cloned() {
                         Some(old) => {
-                            let mut new = service(&name, carried_over(old.spec.as_ref().unwrap(), &manifest));
+                            let mut new = service(&name, updated_spec(old.spec.as_ref().unwrap(), &manifest));
                             let options = PlanOptions::default();
                             match cluster.ledger.plan_update(&old, &mut new, &mut cluster.rng, options) {
                                 Ok(plan) => {
@@ -208,7 +208,7 @@ proptest! {
             }
             check_allocations(&cluster)?;
         }
-        prop_assert_eq!(&rebuilt(&cluster), &(usage(&cluster.ledger), cluster.allocated().1));
+        prop_assert_eq!(&rebuilt_usage(&cluster), &(usage(&cluster.ledger), cluster.allocated().1));
         for name in cluster.services.keys().cloned().collect::<Vec<_>>() {
             cluster.delete(&name);
         }

@@ -4,21 +4,21 @@ use service_api::crds::Role;
 
 use super::*;
 
-fn node_port(ports: Value) -> Value {
+fn node_port_spec(ports: Value) -> Value {
     json!({"type": "NodePort", "ports": ports})
 }
 
-fn local(ports: Value, health: i32) -> Value {
+fn local_policy_spec(ports: Value, health: i32) -> Value {
     json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": health, "ports": ports})
 }
 
 #[test]
 fn create_shares_a_node_port_between_protocols() {
-    let mut cluster = single();
+    let mut cluster = single_stack_cluster();
     let plan = cluster
         .create(
             "d1",
-            node_port(json!([{"name": "t", "port": 53}, {"name": "u", "port": 53, "protocol": "UDP"}])),
+            node_port_spec(json!([{"name": "t", "port": 53}, {"name": "u", "port": 53, "protocol": "UDP"}])),
         )
         .unwrap();
     let ports = cluster.node_ports("d1");
@@ -31,7 +31,7 @@ fn create_shares_a_node_port_between_protocols() {
             {"name": "t", "port": 53, "nodePort": first},
             {"name": "u", "port": 53, "protocol": "UDP", "nodePort": second},
         ]);
-        cluster.create(name, node_port(ports)).unwrap();
+        cluster.create(name, node_port_spec(ports)).unwrap();
         assert_eq!(cluster.node_ports(name), vec![first.max(second); 2]);
     }
     assert_eq!(cluster.allocated().1, 3);
@@ -41,13 +41,13 @@ fn create_shares_a_node_port_between_protocols() {
 
 #[test]
 fn update_keeps_a_shared_node_port_while_one_protocol_uses_it() {
-    let mut cluster = single();
+    let mut cluster = single_stack_cluster();
     let both = json!([
         {"name": "t", "port": 53, "nodePort": 30053},
         {"name": "u", "port": 53, "protocol": "UDP", "nodePort": 30053},
     ]);
-    cluster.create("d2", node_port(both)).unwrap();
-    let d3 = node_port(json!([{"port": 5353, "protocol": "UDP", "nodePort": 30053}]));
+    cluster.create("d2", node_port_spec(both)).unwrap();
+    let d3 = node_port_spec(json!([{"port": 5353, "protocol": "UDP", "nodePort": 30053}]));
     let rejection = |holds| {
         format!(
             "spec.ports[0].nodePort: Invalid value: 30053: \
@@ -69,8 +69,8 @@ fn create_shares_a_node_port_between_services_in_per_protocol_mode() {
     let mut cluster = Cluster::with(&["10.96.0.0/24"], ports);
     let tcp = json!({"name": "t", "port": 53, "nodePort": 30053});
     let udp = json!({"name": "u", "port": 53, "protocol": "UDP", "nodePort": 30053});
-    cluster.create("d2", node_port(json!([tcp, udp]))).unwrap();
-    let d3 = node_port(json!([{"port": 5353, "protocol": "UDP", "nodePort": 30053}]));
+    cluster.create("d2", node_port_spec(json!([tcp, udp]))).unwrap();
+    let d3 = node_port_spec(json!([{"port": 5353, "protocol": "UDP", "nodePort": 30053}]));
     assert!(cluster.create("d3", d3.clone()).is_err());
     cluster.change("d2", json!({"ports": [tcp]})).unwrap();
     cluster.create("d3", d3).unwrap();
@@ -89,11 +89,11 @@ fn create_shares_a_node_port_between_services_in_per_protocol_mode() {
 #[case(json!([{"name": "a", "port": 80}, {"name": "b", "port": 81, "nodePort": 30090}]), 1)]
 #[case(json!([{"name": "a", "port": 80, "nodePort": 30090}]), 0)]
 fn create_rejects_an_allocated_or_repeated_node_port(#[case] ports: Value, #[case] index: usize) {
-    let mut cluster = single();
-    cluster.create("owner", node_port(json!([{"port": 80, "nodePort": 30090}]))).unwrap();
+    let mut cluster = single_stack_cluster();
+    cluster.create("owner", node_port_spec(json!([{"port": 80, "nodePort": 30090}]))).unwrap();
     let number = ports[index]["nodePort"].clone();
     assert_eq!(
-        cluster.create("a", node_port(ports)).unwrap_err().to_string(),
+        cluster.create("a", node_port_spec(ports)).unwrap_err().to_string(),
         format!("spec.ports[{index}].nodePort: Invalid value: {number}: provided port is already allocated")
     );
     assert_eq!(cluster.allocated(), (1, 1));
@@ -102,10 +102,10 @@ fn create_rejects_an_allocated_or_repeated_node_port(#[case] ports: Value, #[cas
 /// Validation rejects the duplicate afterwards.
 #[test]
 fn create_allocates_one_node_port_for_a_duplicate_port() {
-    let mut cluster = single();
+    let mut cluster = single_stack_cluster();
     let twice =
         json!([{"name": "a", "port": 80, "nodePort": 30080}, {"name": "b", "port": 80, "nodePort": 30080}]);
-    assert_eq!(cluster.create("a", node_port(twice)).unwrap().take_ports.len(), 1);
+    assert_eq!(cluster.create("a", node_port_spec(twice)).unwrap().take_ports.len(), 1);
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn create_never_chooses_a_node_port_that_a_later_port_requests() {
             {"name": "a", "port": 80}, {"name": "b", "port": 81},
             {"name": "c", "port": 82, "nodePort": 30003}, {"name": "d", "port": 83, "nodePort": 30001},
         ]);
-        cluster.create("a", local(ports, 30000)).unwrap();
+        cluster.create("a", local_policy_spec(ports, 30000)).unwrap();
         let mut numbers = cluster.node_ports("a");
         assert_eq!(numbers[2..], [30003, 30001]);
         numbers[..2].sort_unstable();
@@ -132,25 +132,26 @@ fn create_in_a_full_range_is_an_internal_error() {
         let text = format!("failed to allocate a nodePort: range is full: {taken}");
         Err(PlanError::Internal(text))
     };
-    let itself = "0 of the 2 node ports 30000-30001 are allocated, and the Service requests the rest";
+    let requests_the_rest =
+        "0 of the 2 node ports 30000-30001 are allocated, and the Service requests the rest";
     let three = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}, {"name": "c", "port": 3}]);
-    assert_eq!(cluster.create("three", node_port(three)), full(itself));
+    assert_eq!(cluster.create("three", node_port_spec(three)), full(requests_the_rest));
     assert_eq!(cluster.allocated(), (0, 0));
     let two = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
     assert_eq!(
-        cluster.create("hc", local(two.clone(), 0)),
+        cluster.create("hc", local_policy_spec(two.clone(), 0)),
         Err(PlanError::Internal(format!(
-            "failed to allocate a HealthCheck NodePort 0: range is full: {itself}"
+            "failed to allocate a HealthCheck NodePort 0: range is full: {requests_the_rest}"
         )))
     );
-    cluster.create("two", node_port(two)).unwrap();
+    cluster.create("two", node_port_spec(two)).unwrap();
     assert_eq!(
-        cluster.create("more", node_port(json!([{"port": 1}]))),
+        cluster.create("more", node_port_spec(json!([{"port": 1}]))),
         full("2 of the 2 node ports 30000-30001 are allocated")
     );
-    let without =
+    let without_node_ports =
         json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 1}]});
-    cluster.create("without", without).unwrap();
+    cluster.create("without", without_node_ports).unwrap();
     assert_eq!(cluster.node_ports("without"), [0]);
 }
 
@@ -161,7 +162,7 @@ fn create_explains_that_static_ports_are_not_chosen(#[case] static_only: &str, #
     let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30009");
     cluster.ledger.ports.set_range("static", static_only.parse().unwrap(), Role::StaticOnly, None);
     let two = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
-    let error = cluster.create("a", node_port(two)).unwrap_err().to_string();
+    let error = cluster.create("a", node_port_spec(two)).unwrap_err().to_string();
     assert!(error.contains("range is full: 0 of the 10 node ports"), "{error}");
     assert!(error.ends_with(&format!("{reason}, whose ports are allocated only on request")), "{error}");
 }
@@ -170,11 +171,11 @@ fn create_explains_that_static_ports_are_not_chosen(#[case] static_only: &str, #
 fn update_in_a_full_range_reuses_the_node_ports_that_it_releases() {
     let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
     let two = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
-    cluster.create("s", node_port(two.clone())).unwrap();
-    cluster.change("s", local(json!([{"name": "c", "port": 3}]), 0)).unwrap();
+    cluster.create("s", node_port_spec(two.clone())).unwrap();
+    cluster.change("s", local_policy_spec(json!([{"name": "c", "port": 3}]), 0)).unwrap();
     assert_eq!(cluster.allocated().1, 2);
     assert_eq!(
-        cluster.change("s", local(two, 0)),
+        cluster.change("s", local_policy_spec(two, 0)),
         Err(PlanError::Internal(
             "failed to allocate a nodePort: range is full: 2 of the 2 node ports 30000-30001 are allocated"
                 .to_owned()
@@ -186,7 +187,7 @@ fn update_in_a_full_range_reuses_the_node_ports_that_it_releases() {
 #[test]
 fn update_in_a_full_range_does_not_reuse_an_excluded_node_port() {
     let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
-    cluster.create("s", node_port(json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]))).unwrap();
+    cluster.create("s", node_port_spec(json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]))).unwrap();
     cluster.ledger.ports.set_range("excluded", "30000-30000".parse().unwrap(), Role::Excluded, None);
     cluster.change("s", json!({"ports": [{"name": "c", "port": 3}]})).unwrap();
     assert_eq!(cluster.node_ports("s"), [30001]);
@@ -194,10 +195,10 @@ fn update_in_a_full_range_does_not_reuse_an_excluded_node_port() {
 
 #[test]
 fn update_adds_swaps_and_removes_node_ports() {
-    let mut cluster = single();
+    let mut cluster = single_stack_cluster();
     let a = |n: i32| json!({"name": "a", "port": 80, "nodePort": n});
     let b = |n: i32| json!({"name": "b", "port": 81, "nodePort": n});
-    cluster.create("s", node_port(json!([a(30080)]))).unwrap();
+    cluster.create("s", node_port_spec(json!([a(30080)]))).unwrap();
     let plan = cluster.change("s", json!({"ports": [b(30081), a(30080)]})).unwrap();
     assert_eq!(plan.take_ports.iter().map(|c| c.port).collect::<Vec<_>>(), [30081]);
     assert!(cluster.change("s", json!({"ports": [a(30081), b(30080)]})).unwrap().is_empty());
@@ -206,7 +207,7 @@ fn update_adds_swaps_and_removes_node_ports() {
     assert_ne!(cluster.node_ports("s")[1], 30081, "a released port is free only after the commit");
     let plan = cluster.change("s", json!({"ports": [b(30080)]})).unwrap();
     assert_eq!(plan.release_ports.len(), 1);
-    cluster.create("t", node_port(json!([a(30081)]))).unwrap();
+    cluster.create("t", node_port_spec(json!([a(30081)]))).unwrap();
     let error = cluster.change("t", json!({"ports": [a(30080)]})).unwrap_err().to_string();
     assert_eq!(error, "spec.ports[0].nodePort: Invalid value: 30080: provided port is already allocated");
     assert_eq!(cluster.node_ports("t"), [30081]);
@@ -214,8 +215,8 @@ fn update_adds_swaps_and_removes_node_ports() {
 
 #[test]
 fn update_rejects_a_duplicate_node_port() {
-    let mut cluster = single();
-    cluster.create("a", node_port(json!([{"port": 80, "nodePort": 30080}]))).unwrap();
+    let mut cluster = single_stack_cluster();
+    cluster.create("a", node_port_spec(json!([{"port": 80, "nodePort": 30080}]))).unwrap();
     let twice = json!([{"port": 80, "nodePort": 30080}, {"port": 81, "nodePort": 30080}]);
     let error = cluster.change("a", json!({"ports": twice})).unwrap_err();
     assert!(matches!(error, PlanError::Invalid(_)), "{error:?}");
@@ -227,8 +228,8 @@ fn update_rejects_a_duplicate_node_port() {
 #[case(json!({"type": "ClusterIP"}))]
 #[case(json!({"type": "ExternalName", "externalName": "x.y"}))]
 fn update_to_a_type_without_node_ports_releases_them(#[case] change: Value) {
-    let mut cluster = single();
-    cluster.create("a", local(json!([{"port": 80, "nodePort": 30080}]), 30011)).unwrap();
+    let mut cluster = single_stack_cluster();
+    cluster.create("a", local_policy_spec(json!([{"port": 80, "nodePort": 30080}]), 30011)).unwrap();
     // The old node ports are released even if they are still in the object.
     assert_eq!(cluster.change("a", change).unwrap().release_ports, [30011, 30080]);
     assert_eq!(cluster.allocated().1, 0);
@@ -237,11 +238,11 @@ fn update_to_a_type_without_node_ports_releases_them(#[case] change: Value) {
 /// Upstream wrongly assumes that the node ports in the spec of an ExternalName are allocated to it.
 #[test]
 fn update_from_external_name_checks_its_node_ports() {
-    let mut cluster = single();
-    let named =
+    let mut cluster = single_stack_cluster();
+    let external_name =
         json!({"type": "ExternalName", "externalName": "x.y", "ports": [{"port": 80, "nodePort": 30080}]});
-    assert!(cluster.create("ext", named).unwrap().is_empty());
-    cluster.create("a", node_port(json!([{"port": 80, "nodePort": 30080}]))).unwrap();
+    assert!(cluster.create("ext", external_name).unwrap().is_empty());
+    cluster.create("a", node_port_spec(json!([{"port": 80, "nodePort": 30080}]))).unwrap();
     let error = cluster.change("ext", json!({"type": "NodePort"})).unwrap_err().to_string();
     assert_eq!(error, "spec.ports[0].nodePort: Invalid value: 30080: provided port is already allocated");
     assert!(cluster.delete("ext").is_empty());
@@ -249,8 +250,8 @@ fn update_from_external_name_checks_its_node_ports() {
 }
 
 #[test]
-fn update_follows_allocate_load_balancer_node_ports() {
-    let mut cluster = single();
+fn update_respects_the_allocate_load_balancer_node_ports_field() {
+    let mut cluster = single_stack_cluster();
     cluster.create("a", json!({"type": "LoadBalancer", "ports": [{"port": 80}]})).unwrap();
     let number = cluster.node_ports("a")[0];
     assert!(cluster.change("a", json!({"allocateLoadBalancerNodePorts": false})).unwrap().is_empty());
@@ -263,15 +264,15 @@ fn update_follows_allocate_load_balancer_node_ports() {
 
 #[test]
 fn update_of_the_traffic_policy_releases_and_allocates_the_health_check_port() {
-    let mut cluster = single();
-    cluster.create("a", local(json!([{"port": 80}]), 0)).unwrap();
+    let mut cluster = single_stack_cluster();
+    cluster.create("a", local_policy_spec(json!([{"port": 80}]), 0)).unwrap();
     let health = cluster.health_port("a");
     assert!(health >= 30086 && health != cluster.node_ports("a")[0]);
     assert_eq!(cluster.allocated().1, 2);
     let plan = cluster.change("a", json!({"externalTrafficPolicy": "Cluster"})).unwrap();
     assert_eq!(plan.release_ports.iter().map(|p| i32::from(*p)).collect::<Vec<_>>(), [health]);
-    let back = json!({"externalTrafficPolicy": "Local", "healthCheckNodePort": 30011});
-    let plan = cluster.change("a", back).unwrap();
+    let to_local = json!({"externalTrafficPolicy": "Local", "healthCheckNodePort": 30011});
+    let plan = cluster.change("a", to_local).unwrap();
     assert_eq!(plan.take_ports.iter().map(|c| c.port).collect::<Vec<_>>(), [30011]);
     assert!(cluster.change("a", json!({"selector": {"x": "y"}})).unwrap().is_empty());
     let nodeport = json!({"ports": [{"port": 80, "nodePort": 30011}]});
@@ -286,7 +287,7 @@ fn update_of_the_traffic_policy_releases_and_allocates_the_health_check_port() {
 #[case(PortSharing::WithinService, "UDP", false)]
 #[case(PortSharing::PerProtocol, "TCP", false)]
 #[case(PortSharing::PerProtocol, "UDP", true)]
-fn update_gives_the_health_check_a_kept_node_port_only_if_its_tcp_side_is_free(
+fn update_lets_the_health_check_share_a_node_port_only_if_it_is_free_for_tcp(
     #[case] sharing: PortSharing,
     #[case] protocol: &str,
     #[case] is_accepted: bool,
@@ -295,7 +296,7 @@ fn update_gives_the_health_check_a_kept_node_port_only_if_its_tcp_side_is_free(
     let mut cluster = Cluster::with(&["10.96.0.0/24"], ports);
     let ports = json!([{"port": 80, "protocol": protocol, "nodePort": 30080}]);
     cluster.create("a", json!({"type": "LoadBalancer", "ports": ports})).unwrap();
-    let error = cluster.change("a", local(ports, 30080)).err().map(|error| error.to_string());
+    let error = cluster.change("a", local_policy_spec(ports, 30080)).err().map(|error| error.to_string());
     let rejection = "spec.healthCheckNodePort: Invalid value: 30080: provided port is already allocated";
     assert_eq!(error.is_none(), is_accepted);
     assert!(error.as_ref().is_none_or(|error| error.starts_with(rejection)), "{error:?}");
@@ -309,9 +310,10 @@ fn update_gives_the_health_check_a_kept_node_port_only_if_its_tcp_side_is_free(
 #[case(30080, "provided port is already allocated")]
 #[case(30090, "provided port is already allocated")]
 fn create_rejects_an_unavailable_health_check_port(#[case] health: i32, #[case] why: &str) {
-    let mut cluster = single();
-    cluster.create("owner", node_port(json!([{"port": 80, "nodePort": 30090}]))).unwrap();
-    let error = cluster.create("a", local(json!([{"port": 80, "nodePort": 30080}]), health)).unwrap_err();
+    let mut cluster = single_stack_cluster();
+    cluster.create("owner", node_port_spec(json!([{"port": 80, "nodePort": 30090}]))).unwrap();
+    let error =
+        cluster.create("a", local_policy_spec(json!([{"port": 80, "nodePort": 30080}]), health)).unwrap_err();
     assert!(matches!(error, PlanError::Invalid(_)));
     assert_eq!(error.to_string(), format!("spec.healthCheckNodePort: Invalid value: {health}: {why}"));
     assert_eq!(cluster.allocated(), (1, 1));
@@ -323,7 +325,9 @@ fn create_rejects_an_unavailable_health_check_port(#[case] health: i32, #[case] 
 #[case(32_768)]
 #[case(65_535)]
 fn create_rejects_a_node_port_out_of_range(#[case] number: i32) {
-    let error = single().create("a", node_port(json!([{"port": 80, "nodePort": number}]))).unwrap_err();
+    let error = single_stack_cluster()
+        .create("a", node_port_spec(json!([{"port": 80, "nodePort": number}])))
+        .unwrap_err();
     assert_eq!(
         error.to_string(),
         format!(
@@ -335,8 +339,10 @@ fn create_rejects_a_node_port_out_of_range(#[case] number: i32) {
 
 #[test]
 fn dry_run_of_an_update_ignores_the_kept_health_check_port_for_placeholders() {
-    let mut cluster = single();
-    cluster.create("a", local(json!([{"name": "x", "port": 80, "nodePort": 30001}]), 30002)).unwrap();
+    let mut cluster = single_stack_cluster();
+    cluster
+        .create("a", local_policy_spec(json!([{"name": "x", "port": 80, "nodePort": 30001}]), 30002))
+        .unwrap();
     let old = cluster.services["a"].clone();
     let mut new = old.clone();
     new.spec.as_mut().unwrap().ports.as_mut().unwrap().push(

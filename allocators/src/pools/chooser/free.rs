@@ -58,11 +58,11 @@ impl<R: Rng> Chooser<'_, R> {
             .reserved_by_expiry
             .iter()
             .take_while(|(until, ..)| *until <= self.now)
-            .filter(|(_, own_kind, key)| *own_kind == kind && parts.pool_of(*key) == Some(pool))
+            .filter(|(_, entry_kind, key)| *entry_kind == kind && parts.pool_of(*key) == Some(pool))
             .map(|(.., key)| *key);
         self.pools
             .cooling(pool)
-            .cooled(kind, self.now)
+            .past_cool_down(kind, self.now)
             .chain(no_longer_reserved)
             .filter(|key| parts.is_in_share(*key, self.share) && skip.binary_search(key).is_err())
             .filter_map(|key| Value::at(kind, key))

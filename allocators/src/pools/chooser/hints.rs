@@ -43,7 +43,7 @@ impl Hints {
         [&self.avoided[..], &[]].map(|avoided| {
             let hinted = avoided.iter().chain(&self.leaked).filter(|value| value.kind() == wanted.kind());
             let planned = wanted.except().iter().map(|port| Key::from(*port));
-            let mut keys: Vec<Key> = planned.chain(hinted.map(|value| value.locate().1)).collect();
+            let mut keys: Vec<Key> = planned.chain(hinted.map(|value| value.kind_and_key().1)).collect();
             keys.sort_unstable();
             keys.dedup();
             keys

@@ -50,7 +50,7 @@ impl<R: Rng> Chooser<'_, R> {
             return None;
         }
         let pool = self.pools.reserving_pool(&self.service, value, self.now)?;
-        let is_available = match wanted.reuse_of(value, &self.service) {
+        let is_available = match wanted.reusability_of(value, &self.service) {
             Reuse::NotApplicable => return None,
             Reuse::Taken => false,
             Reuse::Available => true,
@@ -63,7 +63,7 @@ impl<R: Rng> Chooser<'_, R> {
         let released_fit = self
             .pools
             .release_by(&self.service, value)
-            .map(|freed| self.ports.fit_of_released(wanted.target(), &freed.port_use));
+            .map(|release| self.ports.fit_of_released(wanted.target(), &release.port_use));
         let fit = stored_fit.or(released_fit).unwrap_or(Fit::Position);
         Some(Candidate { value, pool, fit, is_stored: stored_fit.is_some(), is_available })
     }
@@ -75,11 +75,11 @@ impl<R: Rng> Chooser<'_, R> {
     fn shared_between_protocols(&self, wanted: Wanted<'_>, available: &[Candidate]) -> Option<Value> {
         let Wanted::Port { ledger, target, .. } = wanted else { return None };
         let stored = available.iter().filter(|candidate| candidate.is_stored).count();
-        if stored > self.ports.unassigned(target) {
+        if stored > self.ports.count_unassigned(target) {
             return None;
         }
         let including_planned = Wanted::Port { ledger, target, except: &[] };
-        self.ports.shareable(target?).map(Value::Port).find(|value| {
+        self.ports.shareable_node_ports(target?).map(Value::Port).find(|value| {
             self.candidate(including_planned, *value).is_some_and(|candidate| candidate.is_available)
         })
     }
@@ -89,9 +89,9 @@ impl<R: Rng> Chooser<'_, R> {
     fn best_fit(&self, wanted: Wanted<'_>, available: &[Candidate]) -> Option<Value> {
         let is_left_for_another_port = |candidate: &Candidate| {
             let remaining_ports = if candidate.is_stored {
-                self.ports.unassigned(wanted.target())
+                self.ports.count_unassigned(wanted.target())
             } else {
-                self.ports.unassigned_numbers(wanted.target())
+                self.ports.count_unassigned_numbers(wanted.target())
             };
             candidate.fit == Fit::OtherPort && available.len() <= remaining_ports
         };

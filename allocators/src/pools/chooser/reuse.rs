@@ -16,16 +16,16 @@ impl<R: Rng> Chooser<'_, R> {
     pub(super) fn previous_value(&self, wanted: Wanted<'_>, pool: PoolId, worst_fit: Fit) -> Option<Value> {
         let (kind, cooling) = (wanted.kind(), self.pools.cooling(pool));
         let candidates = cooling.released_by(&self.service, kind).filter_map(|key| {
-            let (value, freed) = (Value::at(kind, key)?, cooling.get(kind, key)?);
+            let (value, release) = (Value::at(kind, key)?, cooling.get(kind, key)?);
             // During the cool-down no other Service can get the value, so any hold on the value must be for a request of this same Service.
-            let is_held_for_another = !cooling.is_cooling(freed, self.now) && self.pools.is_held(value);
+            let is_held_for_another = !cooling.is_cooling(release, self.now) && self.pools.is_held(value);
             let is_usable = !is_held_for_another
                 && !self.hints.leaked.contains(&value)
-                && wanted.reuse_of(value, &self.service) == Reuse::Available
+                && wanted.reusability_of(value, &self.service) == Reuse::Available
                 && self.is_permitted(value);
             is_usable.then(|| {
-                let fit = self.ports.fit_of_released(wanted.target(), &freed.port_use);
-                (fit, Reverse(freed.at), freed.position, value)
+                let fit = self.ports.fit_of_released(wanted.target(), &release.port_use);
+                (fit, Reverse(release.at), release.position, value)
             })
         });
         candidates.min().filter(|(fit, ..)| *fit <= worst_fit).map(|(.., value)| value)
@@ -36,7 +36,7 @@ impl<R: Rng> Chooser<'_, R> {
     pub(super) fn vacated_node_port(&self, wanted: Wanted<'_>, pool: PoolId) -> Option<Value> {
         let is_vacated = |node_port: &u16| {
             let value = Value::Port(*node_port);
-            wanted.reuse_of(value, &self.service) == Reuse::Available
+            wanted.reusability_of(value, &self.service) == Reuse::Available
                 && self.pools.pool_containing(value) == Some(pool)
                 && !self.ports.changes_purpose(wanted.target(), *node_port)
                 && self.pools.reserving_pool(&self.service, value, self.now).is_none()

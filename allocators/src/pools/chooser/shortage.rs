@@ -90,13 +90,13 @@ impl<R: Rng> Chooser<'_, R> {
                 .filter(|value| wanted.is_free(*value) && counted.insert(*value))
                 .count() as u64
         };
-        let cooling = pools.cooling(pool).cooling_at(self.now).filter(|(own_kind, ..)| *own_kind == kind);
+        let cooling = pools.cooling(pool).cooling_at(self.now).filter(|(entry_kind, ..)| *entry_kind == kind);
         let leaked = self.hints.leaked.iter().filter(|value| value.kind() == kind);
         WithheldCounts {
             reserved: count(&mut keys_of_kind(&pools.reserved, kind)),
             cooling: count(&mut cooling.map(|(_, key, _)| key)),
             held: count(&mut keys_of_kind(&pools.holds, kind)),
-            leaked: count(&mut leaked.map(|value| value.locate().1)),
+            leaked: count(&mut leaked.map(|value| value.kind_and_key().1)),
         }
     }
 

@@ -64,7 +64,7 @@ impl<'a> Wanted<'a> {
 
     /// Whether `service` can get a value that is reserved for it or that it had before. Unlike a value that is chosen at random, such a
     /// value may be a `StaticOnly` port, or a port that the Service itself holds.
-    pub(super) fn reuse_of(self, value: Value, service: &ServiceKey) -> Reuse {
+    pub(super) fn reusability_of(self, value: Value, service: &ServiceKey) -> Reuse {
         let is_taken = match (self, value) {
             (Self::Address(ledger, _), Value::Address(ip)) if ledger.is_usable(ip) => ledger.contains(ip),
             (Self::Port { ledger, except, .. }, Value::Port(port))

@@ -47,7 +47,7 @@ fn describe_names_each_field_and_the_ports_of_a_node_port() {
 }
 
 #[test]
-fn describe_reports_a_spill_exactly_when_the_upper_band_is_full() {
+fn describe_reports_a_full_upper_band_only_for_values_of_the_lower_band() {
     let lines = describe_node_ports(&mut tracker_with(&[]), 64);
     assert_eq!(lines[..48], ["the upper band of 30000-30063"; 48]);
     assert_eq!(lines[48..], ["the lower band of 30000-30063, because the upper band is full"; 16]);
@@ -91,7 +91,7 @@ fn describe_names_a_pool_only_if_it_affected_the_choice(#[case] spec: Json, #[ca
 }
 
 #[test]
-fn describe_does_not_call_a_returned_value_a_spill() {
+fn describe_does_not_report_a_full_upper_band_for_a_value_that_the_service_had_before() {
     let spec = json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30063}], "coolDownSeconds": 60});
     let mut cluster = tracker_with(&[pool("gold", spec)]);
     let first =

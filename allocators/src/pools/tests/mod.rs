@@ -51,7 +51,7 @@ struct Cluster {
     share: Share,
     rng: StdRng,
     /// Whether pools select the Services.
-    members: bool,
+    is_member: bool,
 }
 
 impl Cluster {
@@ -62,12 +62,12 @@ impl Cluster {
             now: 1000,
             share: Share::WHOLE,
             rng: StdRng::seed_from_u64(5),
-            members: true,
+            is_member: true,
         }
     }
 
     fn plan(&mut self, service: &mut Service) -> Result<Plan, PlanError> {
-        let pool = if self.members { self.pools.find(service, &BTreeMap::new()) } else { None };
+        let pool = if self.is_member { self.pools.find(service, &BTreeMap::new()) } else { None };
         let mut source = SinglePoolChooser {
             pools: &self.pools,
             pool,

@@ -136,7 +136,10 @@ fn violations_name_each_broken_rule(
 #[rstest]
 #[case("more", 10)]
 #[case("kubernetes", 95)]
-fn effective_ranges_exceed_the_flag_only_with_the_default_range(#[case] name: &str, #[case] available: u64) {
+fn effective_ranges_exceed_the_server_range_only_if_the_default_range_object_exists(
+    #[case] name: &str,
+    #[case] available: u64,
+) {
     let range = serde_json::from_value(
         json!({"metadata": {"name": name}, "spec": {"firstPort": 30005, "lastPort": 30099}}),
     )

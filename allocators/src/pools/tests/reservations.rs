@@ -10,7 +10,7 @@ use super::*;
 use crate::AllocationTracker;
 
 /// A pool of `size` node ports from 30010 on, which forbids fallback and has reservations for `shop/web`.
-fn cluster(size: i32, reserved: &[i32], cool_down: i64) -> AllocationTracker {
+fn tracker_with_reservations(size: i32, reserved: &[i32], cool_down: i64) -> AllocationTracker {
     let reservations: Vec<Json> =
         reserved.iter().map(|port| json!({"nodePort": port, "namespace": "shop", "name": "web"})).collect();
     let spec = json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30009 + size}], "fallback": "Forbidden",
@@ -37,7 +37,7 @@ fn update(tracker: &mut AllocationTracker, old: &Service, mut new: Service) -> R
     Ok(new)
 }
 
-fn unused(tracker: &AllocationTracker, new: &Service, old: Option<&Service>) -> Vec<UnusedReservation> {
+fn find_unused(tracker: &AllocationTracker, new: &Service, old: Option<&Service>) -> Vec<UnusedReservation> {
     Policy { pools: &tracker.pools, ledger: &tracker.ledger, now: 0 }.unused_reservations(new, old)
 }
 
@@ -58,14 +58,14 @@ fn update_gives_a_new_port_the_node_port_of_the_one_it_replaces(
     #[case] expected: &[i32],
     #[values(0, 60)] cool_down: i64,
 ) {
-    let mut tracker = cluster(2, reserved, cool_down);
+    let mut tracker = tracker_with_reservations(2, reserved, cool_down);
     let old = create(&mut tracker, web(before)).unwrap();
     assert_eq!(node_ports(&update(&mut tracker, &old, web(after)).unwrap()), expected);
 }
 
 #[test]
 fn recreate_keeps_a_reservation_when_protocols_are_reordered() {
-    let mut tracker = cluster(2, &[30010], 60);
+    let mut tracker = tracker_with_reservations(2, &[30010], 60);
     let old = create(&mut tracker, web("a/53/TCP b/53/UDP")).unwrap();
     delete(&mut tracker, &old);
     let new = create(&mut tracker, web("c/90/TCP b/53/UDP a/53/TCP")).unwrap();
@@ -103,35 +103,35 @@ proptest! {
         cool_down in prop::sample::select(vec![0, 60]),
     ) {
         let reserved: Vec<i32> = (30010..30010 + reservations).collect();
-        let mut tracker = cluster(reservations + spare, &reserved, cool_down);
+        let mut tracker = tracker_with_reservations(reservations + spare, &reserved, cool_down);
         let mut old = create(&mut tracker, web("a/80/TCP")).unwrap();
         for mut edit in edits {
             prepare_update(&mut edit, &old);
             let (before, kept) = (node_ports(&old), node_ports(&edit));
-            let old_check = spec_of(&old).health_check_node_port;
-            let is_open = |index: &usize| {
+            let old_health_check = spec_of(&old).health_check_node_port;
+            let lacks_node_port = |index: &usize| {
                 crate::spec::allocates_node_ports(spec_of(&edit)) && ports(spec_of(&edit))[*index].node_port.is_none()
             };
-            let open: Vec<usize> = (0..ports(spec_of(&edit)).len()).filter(is_open).collect();
+            let unassigned_ports: Vec<usize> = (0..ports(spec_of(&edit)).len()).filter(lacks_node_port).collect();
             let Ok(new) = update(&mut tracker, &old, edit.clone()) else {
-                let own = before.iter().chain(&reserved).filter(|port| !kept.contains(port) && Some(**port) != old_check);
-                let adds_check = old_check.is_none() && service_api::service::needs_health_check(spec_of(&edit));
-                prop_assert!(spare < 40 && (adds_check || open.len() > own.collect::<BTreeSet<_>>().len()), "needless rejection");
+                let reusable = before.iter().chain(&reserved).filter(|port| !kept.contains(port) && Some(**port) != old_health_check);
+                let adds_health_check = old_health_check.is_none() && service_api::service::needs_health_check(spec_of(&edit));
+                prop_assert!(spare < 40 && (adds_health_check || unassigned_ports.len() > reusable.collect::<BTreeSet<_>>().len()), "needless rejection");
                 continue;
             };
-            let (after, new_check) = (node_ports(&new), spec_of(&new).health_check_node_port);
+            let (after, new_health_check) = (node_ports(&new), spec_of(&new).health_check_node_port);
             prop_assert!(kept.iter().all(|port| after.contains(port)));
-            prop_assert!(old_check.is_none_or(|port| !after.contains(&port)), "kube-apiserver would reject this");
-            prop_assert!(new_check.is_none_or(|port| !before.contains(&port) && !after.contains(&port)));
+            prop_assert!(old_health_check.is_none_or(|port| !after.contains(&port)), "kube-apiserver would reject this");
+            prop_assert!(new_health_check.is_none_or(|port| !before.contains(&port) && !after.contains(&port)));
 
             let vacated: Vec<_> = reserved.iter().filter(|port| before.contains(port) && !kept.contains(port)).collect();
             let retained = vacated.iter().filter(|port| after.contains(port)).count();
-            prop_assert_eq!(retained, vacated.len().min(open.len()), "a new port could have kept a reservation");
-            if open.iter().any(|index| !reserved.contains(&after[*index])) {
-                prop_assert!(reserved.iter().all(|port| after.contains(port) || Some(*port) == old_check), "a reservation was skipped");
+            prop_assert_eq!(retained, vacated.len().min(unassigned_ports.len()), "a new port could have kept a reservation");
+            if unassigned_ports.iter().any(|index| !reserved.contains(&after[*index])) {
+                prop_assert!(reserved.iter().all(|port| after.contains(port) || Some(*port) == old_health_check), "a reservation was skipped");
             }
             if retained < vacated.len() && after.iter().any(|port| !reserved.contains(port)) {
-                prop_assert!(!unused(&tracker, &new, Some(&old)).is_empty(), "a reservation was released silently");
+                prop_assert!(!find_unused(&tracker, &new, Some(&old)).is_empty(), "a reservation was released silently");
             }
             old = new;
         }
@@ -158,20 +158,20 @@ fn unused_reservations_reports_each_cause(
     let mut tracker = tracker_with(&[pool("gold", spec)]);
     tracker.pools.advance(0, &tracker.ledger);
     let web = create(&mut tracker, web("a/80/TCP/30011")).unwrap();
-    let found = unused(&tracker, &web, None);
+    let found = find_unused(&tracker, &web, None);
     assert!(matches!(&found[..], [one] if one.cause == cause && one.message.contains(message)), "{found:?}");
-    assert_eq!(unused(&tracker, &web, Some(&web)), []);
+    assert_eq!(find_unused(&tracker, &web, Some(&web)), []);
 }
 
 #[test]
-fn unused_reservations_omits_a_spare_one() {
-    let mut tracker = cluster(2, &[30010, 30011], 0);
+fn unused_reservations_omits_a_reservation_that_no_port_needs() {
+    let mut tracker = tracker_with_reservations(2, &[30010, 30011], 0);
     let web = create(&mut tracker, web("a/80/TCP")).unwrap();
-    assert_eq!(unused(&tracker, &web, None), []);
+    assert_eq!(find_unused(&tracker, &web, None), []);
 }
 
 /// The ports that the warnings about ambiguous reservations name, each with its node port.
-fn ambiguous(
+fn ambiguous_ports(
     before: &AllocationTracker,
     request: &Service,
     result: &Service,
@@ -199,21 +199,21 @@ fn create_warns_if_the_order_of_ports_decides_a_reservation(
     #[case] ports: &str,
     #[case] expected: &[&str],
 ) {
-    let before = cluster(4, reserved, 0);
+    let before = tracker_with_reservations(4, reserved, 0);
     let created = create(&mut before.clone(), web(ports)).unwrap();
-    assert_eq!(ambiguous(&before, &web(ports), &created, None), expected);
+    assert_eq!(ambiguous_ports(&before, &web(ports), &created, None), expected);
 }
 
 #[rstest]
 #[case::without_a_cool_down(0, &["admin=30010"])]
 #[case::a_cool_down_remembers_the_port(60, &[])]
 fn recreate_warns_if_a_reservation_moves_to_another_port(#[case] cool_down: i64, #[case] expected: &[&str]) {
-    let mut before = cluster(4, &[30010], cool_down);
+    let mut before = tracker_with_reservations(4, &[30010], cool_down);
     let first = create(&mut before, web("https/443/TCP")).unwrap();
     delete(&mut before, &first);
     let request = web("admin/8443/TCP https/443/TCP c/90/TCP");
     let created = create(&mut before.clone(), request.clone()).unwrap();
-    assert_eq!(ambiguous(&before, &request, &created, None), expected);
+    assert_eq!(ambiguous_ports(&before, &request, &created, None), expected);
 }
 
 #[rstest]
@@ -221,8 +221,8 @@ fn recreate_warns_if_a_reservation_moves_to_another_port(#[case] cool_down: i64,
 #[case::port_renamed("tls/443/TCP admin/8443/TCP", &[])]
 #[case::port_replaced("admin/8443/TCP tls/444/TCP", &["admin=30010"])]
 fn update_warns_if_a_reservation_moves_to_another_port(#[case] ports: &str, #[case] expected: &[&str]) {
-    let mut before = cluster(4, &[30010], 0);
+    let mut before = tracker_with_reservations(4, &[30010], 0);
     let old = create(&mut before, web("https/443/TCP")).unwrap();
     let updated = update(&mut before.clone(), &old, web(ports)).unwrap();
-    assert_eq!(ambiguous(&before, &web(ports), &updated, Some(&old)), expected);
+    assert_eq!(ambiguous_ports(&before, &web(ports), &updated, Some(&old)), expected);
 }

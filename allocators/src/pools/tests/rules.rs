@@ -8,9 +8,9 @@ const GOLD: &str = r#"{"addresses": ["10.96.0.128/28"], "nodePorts": [{"firstPor
     "serviceSelector": {"matchLabels": {"tier": "gold"}}}"#;
 
 #[allow(clippy::needless_pass_by_value)] // Callers pass the result of `json!`.
-fn gold(more: serde_json::Value) -> ServicePool {
+fn gold_pool(overrides: serde_json::Value) -> ServicePool {
     let mut spec: serde_json::Value = serde_json::from_str(GOLD).unwrap();
-    for (key, value) in more.as_object().cloned().unwrap_or_default() {
+    for (key, value) in overrides.as_object().cloned().unwrap_or_default() {
         spec[key] = value;
     }
     pool("gold", spec)
@@ -18,7 +18,7 @@ fn gold(more: serde_json::Value) -> ServicePool {
 
 #[test]
 fn create_uses_the_upper_band_then_the_lower_band_then_falls_back() {
-    let mut cluster = Cluster::new(&[gold(json!({"lowerBand": {"addresses": 4, "nodePorts": 2}}))]);
+    let mut cluster = Cluster::new(&[gold_pool(json!({"lowerBand": {"addresses": 4, "nodePorts": 2}}))]);
     let services: Vec<Service> =
         (0..18).map(|i| cluster.create(&format!("s{i}"), json!({})).unwrap()).collect();
     let last_byte = |s: &Service| ip(s).rsplit('.').next().unwrap().parse::<u32>().unwrap();
@@ -33,7 +33,7 @@ fn create_uses_the_upper_band_then_the_lower_band_then_falls_back() {
 
 #[test]
 fn create_is_rejected_outside_a_pool_that_forbids_fallback() {
-    let mut cluster = Cluster::new(&[gold(json!({"fallback": "Forbidden"}))]);
+    let mut cluster = Cluster::new(&[gold_pool(json!({"fallback": "Forbidden"}))]);
     for i in 0..10 {
         cluster.create(&format!("s{i}"), json!({})).unwrap();
     }
@@ -47,8 +47,8 @@ fn create_is_rejected_outside_a_pool_that_forbids_fallback() {
 
 #[test]
 fn create_gives_no_value_of_an_exclusive_pool_to_a_non_member() {
-    let mut cluster = Cluster::new(&[gold(json!({"exclusive": true}))]);
-    cluster.members = false;
+    let mut cluster = Cluster::new(&[gold_pool(json!({"exclusive": true}))]);
+    cluster.is_member = false;
     let error = cluster
         .create("requester", json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}))
         .unwrap_err();
@@ -70,7 +70,7 @@ fn create_gives_a_reserved_value_only_to_its_service_until_it_expires() {
         {"address": "10.96.0.135", "namespace": "shop", "name": "till", "until": "1970-01-01T01:00:00Z"},
         {"nodePort": 30040, "namespace": "shop", "name": "till"},
     ]);
-    let mut cluster = Cluster::new(&[gold(json!({"reservations": reservations}))]);
+    let mut cluster = Cluster::new(&[gold_pool(json!({"reservations": reservations}))]);
     let requested = json!({"clusterIP": "10.96.0.135", "clusterIPs": ["10.96.0.135"]});
     let error = cluster.create("other", requested.clone()).unwrap_err();
     assert!(error.contains("10.96.0.135 is reserved for Service shop/till by ServicePool gold"), "{error}");
@@ -89,8 +89,9 @@ fn create_gives_a_reserved_value_only_to_its_service_until_it_expires() {
 fn create_chooses_a_value_whose_reservation_has_expired() {
     let reserved =
         json!([{"address": "10.96.0.135", "namespace": "a", "name": "b", "until": "1970-01-01T01:00:00Z"}]);
-    let mut cluster =
-        Cluster::new(&[gold(json!({"reservations": reserved, "nodePorts": [], "fallback": "Forbidden"}))]);
+    let mut cluster = Cluster::new(&[gold_pool(
+        json!({"reservations": reserved, "nodePorts": [], "fallback": "Forbidden"}),
+    )]);
     for i in 0..15 {
         cluster.create(&format!("s{i}"), json!({})).unwrap();
     }
@@ -103,7 +104,7 @@ fn create_chooses_a_value_whose_reservation_has_expired() {
 #[test]
 fn create_reuses_released_values_after_their_cool_down_oldest_first() {
     let mut cluster =
-        Cluster::new(&[gold(json!({"coolDownSeconds": 60, "fallback": "Forbidden", "nodePorts": []}))]);
+        Cluster::new(&[gold_pool(json!({"coolDownSeconds": 60, "fallback": "Forbidden", "nodePorts": []}))]);
     let services: Vec<Service> =
         (0..16).map(|i| cluster.create(&format!("s{i}"), json!({})).unwrap()).collect();
     for service in [&services[4], &services[2], &services[9]] {
@@ -128,7 +129,7 @@ fn create_reuses_released_values_after_their_cool_down_oldest_first() {
 
 #[test]
 fn create_skips_a_held_value_until_the_hold_expires() {
-    let mut cluster = Cluster::new(&[gold(json!({"fallback": "Forbidden", "nodePorts": []}))]);
+    let mut cluster = Cluster::new(&[gold_pool(json!({"fallback": "Forbidden", "nodePorts": []}))]);
     for i in 0..16 {
         let mut service = service(&format!("s{i}"), json!({}));
         let plan = cluster.plan(&mut service).unwrap();
@@ -146,22 +147,22 @@ fn create_skips_a_held_value_until_the_hold_expires() {
 #[case(3)]
 #[case(7)]
 fn replicas_with_different_shares_never_choose_the_same_value(#[case] replicas: u32) {
-    let objects = [gold(json!({"coolDownSeconds": 5}))];
+    let objects = [gold_pool(json!({"coolDownSeconds": 5}))];
     let mut chosen = std::collections::BTreeSet::new();
     for index in 0..replicas {
-        for members in [true, false] {
+        for is_member in [true, false] {
             let mut cluster = Cluster::new(&objects);
-            (cluster.share, cluster.members) = (Share::new(index, replicas).unwrap(), members);
-            let mut own = std::collections::BTreeSet::new();
+            (cluster.share, cluster.is_member) = (Share::new(index, replicas).unwrap(), is_member);
+            let mut chosen_by_replica = std::collections::BTreeSet::new();
             for i in 0..300 {
                 let spec = json!({"type": "ClusterIP"});
                 let Ok(service) = cluster.create(&format!("s{i}"), spec) else { break };
-                own.insert(ip(&service));
+                chosen_by_replica.insert(ip(&service));
             }
-            if !members {
+            if !is_member {
                 continue;
             }
-            for ip in own {
+            for ip in chosen_by_replica {
                 assert!(chosen.insert(ip.clone()), "{ip} was chosen by two");
             }
         }
@@ -199,7 +200,8 @@ fn update_in_a_full_range_does_not_reuse_a_node_port_of_a_foreign_exclusive_pool
         plan.map(|_| port(&new))
     };
     assert_eq!(update_with(&[]), Ok(30032));
-    let foreign = gold(json!({"exclusive": true, "serviceSelector": {"matchLabels": {"tier": "other"}}}));
+    let foreign =
+        gold_pool(json!({"exclusive": true, "serviceSelector": {"matchLabels": {"tier": "other"}}}));
     let error = update_with(&[foreign]).unwrap_err().to_string();
     assert!(error.contains("range is full"), "{error}");
 }
@@ -207,7 +209,7 @@ fn update_in_a_full_range_does_not_reuse_a_node_port_of_a_foreign_exclusive_pool
 #[test]
 fn find_returns_the_selecting_pool_with_the_highest_priority() {
     let general = pool("a-general", json!({"addresses": ["10.96.0.64/28"]}));
-    let pools = Pools::new(&[general.clone(), gold(json!({"priority": 1}))]);
+    let pools = Pools::new(&[general.clone(), gold_pool(json!({"priority": 1}))]);
     let names: Vec<&str> = pools.names().map(|(_, name)| name).collect();
     assert_eq!(names, ["gold", "a-general"]);
     let found = |service: &Service| pools.find(service, &BTreeMap::new()).map(|id| names[id.0]);
@@ -215,11 +217,11 @@ fn find_returns_the_selecting_pool_with_the_highest_priority() {
     assert_eq!(found(&service), Some("gold"));
     service.metadata.labels = None;
     assert_eq!(found(&service), Some("a-general"));
-    let of_team = pool(
+    let team_pool = pool(
         "team",
         json!({"addresses": ["10.96.0.64/28"], "namespaceSelector": {"matchLabels": {"team": "x"}}}),
     );
-    let pools = Pools::new(&[of_team]);
+    let pools = Pools::new(&[team_pool]);
     assert_eq!(pools.find(&service, &BTreeMap::new()), None);
     assert!(pools.find(&service, &[("team".to_owned(), "x".to_owned())].into()).is_some());
 }
@@ -240,7 +242,7 @@ fn new_reports_each_fault_of_a_pool() {
             ],
         }),
     );
-    let pools = Pools::new(&[bad, gold(json!({"priority": 1}))]);
+    let pools = Pools::new(&[bad, gold_pool(json!({"priority": 1}))]);
     let texts: Vec<String> = pools.faults().iter().map(|f| format!("{}: {}", f.pool, f.text)).collect();
     assert_texts(
         &texts,
@@ -271,7 +273,7 @@ fn assert_texts(found: &[String], expected: &[&str]) {
 
 #[test]
 fn usage_counts_requested_and_chosen_values_by_band() {
-    let mut cluster = Cluster::new(&[gold(json!({"lowerBand": {"addresses": 4}}))]);
+    let mut cluster = Cluster::new(&[gold_pool(json!({"lowerBand": {"addresses": 4}}))]);
     cluster.create("a", json!({"clusterIP": "10.96.0.129", "clusterIPs": ["10.96.0.129"]})).unwrap();
     cluster.create("b", json!({})).unwrap();
     let usage: Vec<PoolUsage> = cluster.pools.usage(&cluster.ledger).collect();
@@ -282,12 +284,12 @@ fn usage_counts_requested_and_chosen_values_by_band() {
 
 #[test]
 fn adopt_keeps_allocations_and_cool_downs_when_a_pool_changes() {
-    let mut cluster = Cluster::new(&[gold(json!({"coolDownSeconds": 60, "nodePorts": []}))]);
+    let mut cluster = Cluster::new(&[gold_pool(json!({"coolDownSeconds": 60, "nodePorts": []}))]);
     let a = cluster.create("a", json!({})).unwrap();
     let b = cluster.create("b", json!({})).unwrap();
     cluster.delete(&b);
     let mut after =
-        Pools::new(&[gold(json!({"coolDownSeconds": 60, "nodePorts": [], "fallback": "Forbidden"}))]);
+        Pools::new(&[gold_pool(json!({"coolDownSeconds": 60, "nodePorts": [], "fallback": "Forbidden"}))]);
     after.adopt(&cluster.pools, &cluster.ledger);
     cluster.pools = after;
     let rest: Vec<String> =
@@ -321,7 +323,7 @@ fn availability_counts_the_values_that_new_members_can_get(
         {"address": "10.96.0.130", "namespace": "shop", "name": "absent", "until": "1970-01-01T00:20:00Z"},
     ]);
     let spec = json!({"coolDownSeconds": 60, "nodePorts": [], "fallback": "Forbidden", "reservations": reservations});
-    let mut cluster = Cluster::new(&[gold(spec)]);
+    let mut cluster = Cluster::new(&[gold_pool(spec)]);
     cluster.create("stored", json!({})).unwrap();
     for name in ["deleted", "unreserved"] {
         let service = cluster.create(name, json!({})).unwrap();

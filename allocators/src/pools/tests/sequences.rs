@@ -24,7 +24,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn objects(cool_down: u8, exclusive: bool) -> Vec<ServicePool> {
+fn pool_objects(cool_down: u8, exclusive: bool) -> Vec<ServicePool> {
     let gold = json!({
         "addresses": ["10.96.0.16/28", "10.96.0.240/28"], "nodePorts": [{"firstPort": 30010, "lastPort": 30029}],
         "coolDownSeconds": cool_down, "exclusive": exclusive, "priority": 1,
@@ -40,12 +40,12 @@ proptest! {
     fn random_steps_neither_duplicate_nor_leak_a_value(
         steps in prop::collection::vec(step(), 1..150), cool_down in 0_u8..40, exclusive in any::<bool>()
     ) {
-        let mut cluster = Cluster::new(&objects(cool_down, exclusive));
+        let mut cluster = Cluster::new(&pool_objects(cool_down, exclusive));
         let mut stored: BTreeMap<u8, Service> = BTreeMap::new();
         for step in steps {
             match step {
                 Step::Create { name, member, requested } if !stored.contains_key(&name) => {
-                    cluster.members = member;
+                    cluster.is_member = member;
                     let spec = requested.map_or(json!({}), |n| {
                         let ip = format!("10.96.0.{n}");
                         json!({"clusterIP": ip, "clusterIPs": [ip]})
@@ -84,7 +84,7 @@ proptest! {
         cluster.now += 10_000;
         cluster.pools.advance(cluster.now, &cluster.ledger);
         let mut allocated = BTreeSet::new();
-        cluster.members = true;
+        cluster.is_member = true;
         for i in 0..254 {
             let created = cluster.create(&format!("n{i}"), json!({"type": "ClusterIP"}));
             // One address stays reserved.
@@ -95,7 +95,7 @@ proptest! {
     }
 
     #[test]
-    fn choice_without_a_pool_equals_that_of_the_ranges(seed in any::<u64>(), count in 1_u8..70) {
+    fn chooser_without_pools_chooses_the_same_values_as_plan_create(seed in any::<u64>(), count in 1_u8..70) {
         let mut upstream = ledger();
         let mut rng = StdRng::seed_from_u64(seed);
         let mut cluster = Cluster::new(&[]);
@@ -117,7 +117,7 @@ proptest! {
     #[test]
     fn non_members_get_every_value_of_the_range_in_the_order_of_its_bands(seed in any::<u64>()) {
         let mut cluster = Cluster::new(&[pool("x", json!({"addresses": ["10.96.0.8/29", "10.96.0.128/27"]}))]);
-        (cluster.rng, cluster.members) = (StdRng::seed_from_u64(seed), false);
+        (cluster.rng, cluster.is_member) = (StdRng::seed_from_u64(seed), false);
         let mut allocated = Vec::new();
         for i in 0..254 {
             allocated.push(ip(&cluster.create(&format!("s{i}"), json!({"type": "ClusterIP"})).unwrap()));
