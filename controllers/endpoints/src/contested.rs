@@ -52,7 +52,7 @@ impl Context {
         };
         let needs_report = {
             let mut state = self.state.lock();
-            let repairs = &mut state.of(key).repairs;
+            let repairs = &mut state.key_state(key).repairs;
             if !is_repair || !repairs.is_pending() || self.api.is_shadow() {
                 return None;
             }
@@ -62,7 +62,7 @@ impl Context {
             if repairs.is_repeated() {
                 attempt.metrics().repaired_again(attempt.controller());
             }
-            repairs.send(attempt.started())
+            repairs.record_sent(attempt.started())
         };
         if needs_report {
             self.report_other_writer(attempt).await;

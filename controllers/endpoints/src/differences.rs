@@ -21,10 +21,10 @@ pub const ROWS: [&str; 11] = [
     ZONE_LATER,
     NO_SELECTOR,
     EXTERNAL_NAME,
-    HELD_SLICE,
+    TERMINATING_SLICE,
     OTHER_MANAGER,
     EDITED,
-    HELD_RANGE,
+    TERMINATING_CIDR,
 ];
 
 const NO_NODE: &str = "C1: Pod has an IP but no Node";
@@ -34,10 +34,10 @@ const NODE_LATER: &str = "C10: Pod with an IP is bound to its Node later";
 const ZONE_LATER: &str = "C11: Node gets its zone or CPU late";
 const NO_SELECTOR: &str = "C3: Service loses its selector";
 const EXTERNAL_NAME: &str = "C4: Service becomes an ExternalName";
-const HELD_SLICE: &str = "C7: Finalizer holds a deleted slice";
+const TERMINATING_SLICE: &str = "C7: Finalizer holds a deleted slice";
 const OTHER_MANAGER: &str = "C14: Slice's managed-by label is changed";
 const EDITED: &str = "C12: Managed Endpoints are edited or replaced";
-const HELD_RANGE: &str = "C24: Deleted ServiceCIDR is still in use";
+const TERMINATING_CIDR: &str = "C24: Deleted ServiceCIDR is still in use";
 const HEADLESS_LABEL: &str = "C31: Headless label of a slice or of Endpoints is wrong";
 
 /// The field managers of upstream's Endpoints controller and of ours.
@@ -77,15 +77,17 @@ pub fn name(difference: &Difference<'_>, around: &Around) -> Named {
     let named = match segments[..] {
         [.., "namespaces", namespace, "endpointslices"]
         | [.., "namespaces", namespace, "endpointslices", _] => {
-            Evidence { difference, around, namespace }.slice()
+            Classifier { difference, around, namespace }.explain_slice()
         }
         [.., "namespaces", namespace, "endpoints"] => {
-            Evidence { difference, around, namespace }.endpoints("")
+            Classifier { difference, around, namespace }.explain_endpoints("")
         }
         [.., "namespaces", namespace, "endpoints", name] => {
-            Evidence { difference, around, namespace }.endpoints(name)
+            Classifier { difference, around, namespace }.explain_endpoints(name)
         }
-        [.., "servicecidrs", _, "status"] => Ok(only_extends_messages(difference).then_some(HELD_RANGE)),
+        [.., "servicecidrs", _, "status"] => {
+            Ok(only_extends_messages(difference).then_some(TERMINATING_CIDR))
+        }
         _ => Ok(None),
     };
     match named {
@@ -96,26 +98,26 @@ pub fn name(difference: &Difference<'_>, around: &Around) -> Named {
 }
 
 /// A path that has to be read.
-type Missing = String;
+type PathToRead = String;
 
-struct Evidence<'a> {
+struct Classifier<'a> {
     difference: &'a Difference<'a>,
     around: &'a Around,
     namespace: &'a str,
 }
 
-impl<'a> Evidence<'a> {
-    fn read(&self, path: String) -> Result<Option<&'a Value>, Missing> {
+impl<'a> Classifier<'a> {
+    fn read(&self, path: String) -> Result<Option<&'a Value>, PathToRead> {
         self.around.get(&path).map(Option::as_ref).ok_or(path)
     }
 
-    fn of_namespace(&self, plural: &str, name: &str) -> Result<Option<&'a Value>, Missing> {
+    fn read_namespaced(&self, plural: &str, name: &str) -> Result<Option<&'a Value>, PathToRead> {
         self.read(format!("/api/v1/namespaces/{}/{plural}/{name}", self.namespace))
     }
 
     /// The row that explains the removal of a Service's endpoints, if the Service is an ExternalName or has no selector.
-    fn of_service(&self, service: &str) -> Result<Option<&'static str>, Missing> {
-        let Some(service) = self.of_namespace("services", service)? else { return Ok(None) };
+    fn explain_by_service(&self, service: &str) -> Result<Option<&'static str>, PathToRead> {
+        let Some(service) = self.read_namespaced("services", service)? else { return Ok(None) };
         let spec = &service["spec"];
         let selects = spec["selector"].as_object().is_some_and(|selector| !selector.is_empty());
         Ok(match (spec["type"] == "ExternalName", selects) {
@@ -125,12 +127,12 @@ impl<'a> Evidence<'a> {
         })
     }
 
-    fn slice(&self) -> Result<Option<&'static str>, Missing> {
+    fn explain_slice(&self) -> Result<Option<&'static str>, PathToRead> {
         let Difference { method, path, body, live } = *self.difference;
         let label = |object: &'a Value| object["metadata"]["labels"][keys::SERVICE_NAME].as_str();
         let Some(service) = label(body).or_else(|| live.and_then(label)) else { return Ok(None) };
         match (method, live) {
-            ("DELETE", _) => self.of_service(service),
+            ("DELETE", _) => self.explain_by_service(service),
             ("POST", _) => {
                 let slices = items(self.read(path.to_owned())?);
                 Ok(slices.filter(|slice| label(slice) == Some(service)).find_map(explain_ignored_slice))
@@ -143,39 +145,39 @@ impl<'a> Evidence<'a> {
             }
             // A slice that loses its last endpoint also loses its ports.
             (_, Some(live)) if ports_of(live) == ports_of(body) || endpoints_of(body).is_empty() => {
-                self.explain(&endpoints_of(live), &endpoints_of(body))
+                self.explain_endpoint_changes(&endpoints_of(live), &endpoints_of(body))
             }
             _ => Ok(None),
         }
     }
 
-    fn endpoints(&self, name: &str) -> Result<Option<&'static str>, Missing> {
+    fn explain_endpoints(&self, name: &str) -> Result<Option<&'static str>, PathToRead> {
         let Difference { method, body, live, .. } = *self.difference;
         let Some(live) = live else { return self.explain_missing_endpoints() };
         if method == "DELETE" {
-            return Ok(self.of_service(name)?.filter(|row| *row == EXTERNAL_NAME));
+            return Ok(self.explain_by_service(name)?.filter(|row| *row == EXTERNAL_NAME));
         }
         if only_headless_label_differs(live, body) && live["subsets"] == body["subsets"] {
             return Ok(Some(HEADLESS_LABEL));
         }
-        if let Some(row) = self.explain(&addresses_of(live), &addresses_of(body))? {
+        if let Some(row) = self.explain_endpoint_changes(&addresses_of(live), &addresses_of(body))? {
             return Ok(Some(row));
         }
         let managers = live["metadata"]["managedFields"].as_array();
-        let foreign = managers.into_iter().flatten().any(|manager| {
+        let is_edited_by_others = managers.into_iter().flatten().any(|manager| {
             let is_controller = CONTROLLER_MANAGERS.iter().any(|name| manager["manager"] == **name);
             !is_controller && !manager["fieldsV1"]["f:subsets"].is_null()
         });
-        Ok(foreign.then_some(EDITED))
+        Ok(is_edited_by_others.then_some(EDITED))
     }
 
     /// Explains a missing `Endpoints` object: the API server rejects the object from upstream's controller if a selected pod has no Node.
-    fn explain_missing_endpoints(&self) -> Result<Option<&'static str>, Missing> {
+    fn explain_missing_endpoints(&self) -> Result<Option<&'static str>, PathToRead> {
         let name = self.difference.body["metadata"]["name"].as_str().unwrap_or_default();
         let path = format!("/api/v1/namespaces/{}/pods?fieldSelector=spec.nodeName%3D", self.namespace);
         let unbound = |pod: &&Value| pod["status"]["podIP"].is_string() && pod["spec"]["nodeName"].is_null();
         for pod in items(self.read(path)?).filter(unbound) {
-            let Some(service) = self.of_namespace("services", name)? else { break };
+            let Some(service) = self.read_namespaced("services", name)? else { break };
             let mut selector = service["spec"]["selector"].as_object().into_iter().flatten();
             if selector.all(|(key, value)| pod["metadata"]["labels"][key] == *value) {
                 return Ok(Some(NO_NODE));
@@ -186,11 +188,11 @@ impl<'a> Evidence<'a> {
 
     /// If a row explains each removed or changed endpoint, returns the first such row. Returns `None` if an endpoint is unexplained or was
     /// added.
-    fn explain(
+    fn explain_endpoint_changes(
         &self,
         before: &Endpoints<'_>,
         after: &Endpoints<'_>,
-    ) -> Result<Option<&'static str>, Missing> {
+    ) -> Result<Option<&'static str>, PathToRead> {
         if after.keys().any(|endpoint| !before.contains_key(endpoint)) {
             return Ok(None);
         }
@@ -210,9 +212,9 @@ impl<'a> Evidence<'a> {
     }
 
     /// The row that explains why an endpoint is removed.
-    fn explain_removal(&self, endpoint: &Value) -> Result<Option<&'static str>, Missing> {
+    fn explain_removal(&self, endpoint: &Value) -> Result<Option<&'static str>, PathToRead> {
         let Some(name) = endpoint["targetRef"]["name"].as_str() else { return Ok(None) };
-        let Some(pod) = self.of_namespace("pods", name)? else { return Ok(None) };
+        let Some(pod) = self.read_namespaced("pods", name)? else { return Ok(None) };
         if matches!(pod["status"]["phase"].as_str(), Some("Failed" | "Succeeded")) {
             return Ok(Some(PHASE));
         }
@@ -239,25 +241,25 @@ fn items(list: Option<&Value>) -> impl Iterator<Item = &Value> {
 /// The row that explains why the controller ignores a slice of a Service and creates another slice.
 fn explain_ignored_slice(slice: &Value) -> Option<&'static str> {
     let meta = &slice["metadata"];
-    let by = meta["labels"][keys::MANAGED_BY].as_str().unwrap_or_default();
+    let managed_by = meta["labels"][keys::MANAGED_BY].as_str().unwrap_or_default();
     let is_owned = meta["ownerReferences"][0]["kind"] == "Service";
     if meta["deletionTimestamp"].is_string() {
-        return Some(HELD_SLICE);
+        return Some(TERMINATING_SLICE);
     }
-    (is_owned && by != keys::SLICE_MANAGER).then_some(OTHER_MANAGER)
+    (is_owned && managed_by != keys::SLICE_MANAGER).then_some(OTHER_MANAGER)
 }
 
 /// Endpoints, keyed by their address and the name in their `targetRef`.
 type Endpoints<'a> = BTreeMap<(String, String), &'a Value>;
 
-fn keyed<'a>(endpoint: &'a Value, address: &Value) -> ((String, String), &'a Value) {
+fn key_and_endpoint<'a>(endpoint: &'a Value, address: &Value) -> ((String, String), &'a Value) {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     ((text(address), text(&endpoint["targetRef"]["name"])), endpoint)
 }
 
 fn endpoints_of(slice: &Value) -> Endpoints<'_> {
     let all = slice["endpoints"].as_array().into_iter().flatten();
-    all.map(|endpoint| keyed(endpoint, &endpoint["addresses"][0])).collect()
+    all.map(|endpoint| key_and_endpoint(endpoint, &endpoint["addresses"][0])).collect()
 }
 
 fn ports_of(slice: &Value) -> BTreeSet<Option<u64>> {
@@ -268,19 +270,19 @@ fn addresses_of(endpoints: &Value) -> Endpoints<'_> {
     let subsets = endpoints["subsets"].as_array().into_iter().flatten();
     let lists = subsets.flat_map(|subset| [&subset["addresses"], &subset["notReadyAddresses"]]);
     let all = lists.flat_map(|list| list.as_array().into_iter().flatten());
-    all.map(|address| keyed(address, &address["ip"])).collect()
+    all.map(|address| key_and_endpoint(address, &address["ip"])).collect()
 }
 
 /// The row that explains why an endpoint changed, if nothing but its Node, its zone or its hints changed.
 fn explain_change(old: &Value, new: &Value) -> Option<&'static str> {
-    let rest = |endpoint: &Value| {
+    let without_topology = |endpoint: &Value| {
         let mut rest = endpoint.clone();
         for field in ["nodeName", "zone", "hints"] {
             rest.as_object_mut().and_then(|rest| rest.remove(field));
         }
         rest
     };
-    if rest(old) != rest(new) {
+    if without_topology(old) != without_topology(new) {
         return None;
     }
     if old["nodeName"].is_null() && new["nodeName"].is_string() {
@@ -319,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn other_hints_in_the_same_zone_are_not_intended() {
+    fn changed_or_removed_hints_are_unexplained_if_the_zone_is_unchanged() {
         let hinted = |zone: &str| json!({"zone": "a", "hints": {"forZones": [{"name": zone}]}});
         assert_eq!(explain_change(&json!({"zone": "a"}), &hinted("a")), Some(ZONE_LATER));
         assert_eq!(explain_change(&hinted("b"), &hinted("a")), None);
@@ -338,13 +340,13 @@ mod tests {
         };
         let (short, long) =
             (condition("There are still IPs"), condition("There are still IPs: 2, of shop/web"));
-        assert_eq!(named(&short, &long), Named::Known(HELD_RANGE));
+        assert_eq!(named(&short, &long), Named::Known(TERMINATING_CIDR));
         assert_eq!(named(&long, &short), Named::New);
         assert_eq!(named(&json!({}), &long), Named::New);
     }
 
     #[test]
-    fn a_partly_explained_difference_is_new() {
+    fn a_difference_is_classified_as_new_unless_it_is_fully_explained() {
         let endpoint = |ip: &str, pod: &str| json!({"addresses": [ip], "targetRef": {"name": pod}});
         let slice = |endpoints: Value| json!({"metadata": {"labels": {"kubernetes.io/service-name": "web"}}, "endpoints": endpoints});
         let live = slice(json!([endpoint("10.0.0.1", "a"), endpoint("10.0.0.2", "b")]));

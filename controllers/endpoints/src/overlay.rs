@@ -73,7 +73,7 @@ impl<T: Managed> Overlay<T> {
     }
 
     /// Returns the cached objects with our writes applied.
-    pub(crate) fn over<'a>(
+    pub(crate) fn apply_to<'a>(
         &'a self,
         cached: impl Iterator<Item = (&'a Text, &'a T)>,
     ) -> impl Iterator<Item = &'a T> {
@@ -205,7 +205,7 @@ mod tests {
     #[case::our_write(event("u", 5, false), false, true)]
     #[case::a_later_write(event("u", 6, false), true, true)]
     #[case::a_deletion(event("u", 6, true), true, true)]
-    fn a_write_lasts_until_the_watch_reaches_it(
+    fn a_write_stays_in_the_overlay_until_the_watch_delivers_it_or_a_later_change(
         #[case] event: Observed,
         #[case] foreign: bool,
         #[case] ends: bool,
@@ -219,12 +219,12 @@ mod tests {
         let (mut overlay, name, cached) = (Overlay::default(), "a".into(), ("u".into(), 6));
         overlay.deleted(&name, &("u".into(), 5));
         assert!(!overlay.observe(&event("u", 6, false)));
-        assert_eq!(overlay.over([(&name, &cached)].into_iter()).count(), 0);
+        assert_eq!(overlay.apply_to([(&name, &cached)].into_iter()).count(), 0);
         assert!(!overlay.observe(&event("u", 7, true)) && overlay.is_empty());
     }
 
     #[test]
-    fn an_event_that_overtakes_its_response_is_ours() {
+    fn our_write_is_recognised_if_its_event_arrives_before_the_response() {
         let mut overlay = Overlay::default();
         overlay.begin();
         assert!(!overlay.observe(&event("u", 5, false)) && !overlay.observe(&event("u", 6, false)));
@@ -245,7 +245,9 @@ mod tests {
         let mut overlay = written(5);
         overlay.observe(&event("u", 3, false));
         assert!(
-            overlay.relisted() && overlay.over(std::iter::empty()).next().is_none() && overlay.begin_read()
+            overlay.relisted()
+                && overlay.apply_to(std::iter::empty()).next().is_none()
+                && overlay.begin_read()
         );
         assert!(!Overlay::<(Uid, u64)>::default().relisted());
     }

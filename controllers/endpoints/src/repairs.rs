@@ -64,7 +64,7 @@ impl Repairs {
     }
 
     /// Records that the pending repair is being sent. Returns whether to report now that repairs keep being undone.
-    pub(crate) fn send(&mut self, now: Instant) -> bool {
+    pub(crate) fn record_sent(&mut self, now: Instant) -> bool {
         self.last = Some(now);
         let is_due = self.is_repeated() && self.reported.is_none_or(|at| now - at >= REPEAT_WARNINGS);
         if is_due {
@@ -85,7 +85,7 @@ mod tests {
 
     /// Simulates a client that undoes each repair after `reaction` seconds. Returns the times at which repairs are sent, and the times at
     /// which they are reported, in seconds.
-    fn contest(reaction: u64, changes_traffic: bool) -> (Vec<u64>, Vec<u64>) {
+    fn simulate_conflict(reaction: u64, changes_traffic: bool) -> (Vec<u64>, Vec<u64>) {
         let start = Instant::now();
         let mut now = start;
         let mut repairs = Repairs::default();
@@ -96,7 +96,7 @@ mod tests {
             now += repairs.delay(changes_traffic, now).unwrap_or_default();
             let second = (now - start).as_secs();
             sent.push(second);
-            reported.extend(repairs.send(now).then_some(second));
+            reported.extend(repairs.record_sent(now).then_some(second));
             repairs.synced();
             now += Duration::from_secs(reaction);
         }
@@ -105,17 +105,17 @@ mod tests {
 
     #[test]
     fn repairs_of_metadata_back_off() {
-        assert_eq!(contest(0, false), (vec![0, 0, 0, 1, 3, 7, 15, 31, 61, 91], vec![1]));
+        assert_eq!(simulate_conflict(0, false), (vec![0, 0, 0, 1, 3, 7, 15, 31, 61, 91], vec![1]));
     }
 
     #[test]
-    fn traffic_waits_no_longer_than_with_upstream() {
-        assert_eq!(contest(0, true).0, [0, 0, 0, 1, 2, 3, 4, 5, 6, 7]);
+    fn a_repair_that_affects_traffic_is_delayed_by_at_most_a_second() {
+        assert_eq!(simulate_conflict(0, true).0, [0, 0, 0, 1, 2, 3, 4, 5, 6, 7]);
     }
 
     #[test]
-    fn a_slow_writer_is_reported_but_not_waited_for() {
-        assert_eq!(contest(60, false), ((0..10).map(|round| round * 60).collect(), vec![180]));
-        assert!(contest(3600, false).1.is_empty());
+    fn slowly_undone_repairs_are_reported_but_not_delayed() {
+        assert_eq!(simulate_conflict(60, false), ((0..10).map(|round| round * 60).collect(), vec![180]));
+        assert!(simulate_conflict(3600, false).1.is_empty());
     }
 }

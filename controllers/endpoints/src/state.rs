@@ -71,7 +71,7 @@ pub(crate) struct KeyState {
 }
 
 impl State {
-    pub(crate) fn of(&mut self, key: &Key) -> &mut KeyState {
+    pub(crate) fn key_state(&mut self, key: &Key) -> &mut KeyState {
         self.keys.entry(key.clone()).or_default()
     }
 
@@ -91,7 +91,7 @@ impl State {
     /// Requests a reconcile that covers all pods, if the controller runs.
     pub(crate) fn enqueue(&mut self, item: WorkItem) {
         if self.running.contains(&item.key.controller) {
-            self.of(&item.key).plan_all_pods();
+            self.key_state(&item.key).plan_all_pods();
             self.work.push(item);
         }
     }
@@ -143,8 +143,8 @@ impl State {
             .collect();
         for key in keys {
             let is_orphaned = self.index.service(&key.namespace, &key.name).is_none();
-            self.of(&key).is_orphaned = is_orphaned;
-            self.of(&key).is_orphaned_unconfirmed = is_orphaned && !self.relists.is_empty();
+            self.key_state(&key).is_orphaned = is_orphaned;
+            self.key_state(&key).is_orphaned_unconfirmed = is_orphaned && !self.relists.is_empty();
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::Start));
         }
     }
@@ -164,7 +164,7 @@ impl State {
             }
         }
         for key in keys {
-            let state = self.of(&key);
+            let state = self.key_state(&key);
             (state.is_orphaned, state.is_orphaned_unconfirmed) = (true, true);
             self.enqueue(WorkItem::new(key, Urgency::Settle, Event::EndpointsChanged));
         }
@@ -210,7 +210,7 @@ impl State {
         let cached = cached_slices(&self.index, key);
         match self.keys.get(key) {
             Some(state) => {
-                state.slices.over(cached.iter().map(|slice| (&slice.name, slice))).cloned().collect()
+                state.slices.apply_to(cached.iter().map(|slice| (&slice.name, slice))).cloned().collect()
             }
             None => cached.to_vec(),
         }
@@ -221,7 +221,7 @@ impl State {
         let cached = self.index.endpoints(&key.namespace, &key.name);
         match self.keys.get(key) {
             Some(state) => {
-                state.endpoints.over(cached.into_iter().map(|object| (&key.name, object))).next().cloned()
+                state.endpoints.apply_to(cached.into_iter().map(|object| (&key.name, object))).next().cloned()
             }
             None => cached.cloned(),
         }
@@ -244,7 +244,7 @@ impl State {
 
     /// Records that the last plan of a key was stored completely.
     pub(crate) fn synced(&mut self, key: &Key) {
-        let state = self.of(key);
+        let state = self.key_state(key);
         state.is_synced = true;
         state.trigger_time = None;
         state.repairs.synced();

@@ -58,7 +58,7 @@ impl State {
             for controller in POD_CONTROLLERS {
                 if self.running.contains(&controller) {
                     let key = Key::new(controller, namespace, service);
-                    self.of(&key).pod_changed(name);
+                    self.key_state(&key).pod_changed(name);
                     let Some(urgency) = urgency else { continue };
                     let is_ready = effect == Effect::In && change.new.as_ref().is_some_and(|pod| pod.ready);
                     let mut item = WorkItem::new(key, urgency, Event::of_pod(change)).about(Some(name));
@@ -180,11 +180,11 @@ impl State {
     }
 
     fn slice_changed(&mut self, namespace: &Text, (manager, service): &Home, slice: &Observed) {
-        let (own, other) = match manager {
+        let (managing_controller, other) = match manager {
             SliceManager::Slices => (Controller::Slices, Controller::Mirrors),
             SliceManager::Mirrors => (Controller::Mirrors, Controller::Slices),
         };
-        let key = Key::new(own, namespace, service);
+        let key = Key::new(managing_controller, namespace, service);
         if self.keys.get_mut(&key).map_or(slice.is_changed, |state| state.slices.observe(slice)) {
             self.changed_by_others(&key, slice);
         } else {

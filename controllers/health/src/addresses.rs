@@ -39,20 +39,20 @@ pub fn refusal(address: IpAddr, allowed: &[IpNet]) -> Option<Refusal> {
 }
 
 /// An object that has addresses inside the cluster.
-pub(crate) trait Internal: Watched {
+pub(crate) trait HasClusterAddresses: Watched {
     /// Its addresses and CIDRs.
     fn addresses(self) -> Vec<String>;
 }
 
-impl Internal for Node {
+impl HasClusterAddresses for Node {
     fn addresses(self) -> Vec<String> {
-        let own =
+        let node_addresses =
             self.status.and_then(|status| status.addresses).into_iter().flatten().map(|one| one.address);
-        own.chain(self.spec.and_then(|spec| spec.pod_cidrs).into_iter().flatten()).collect()
+        node_addresses.chain(self.spec.and_then(|spec| spec.pod_cidrs).into_iter().flatten()).collect()
     }
 }
 
-impl Internal for PodWire {
+impl HasClusterAddresses for PodWire {
     fn addresses(self) -> Vec<String> {
         // A finished pod keeps its addresses in its status, but no longer uses them.
         if matches!(&*self.status.phase, "Succeeded" | "Failed") {
@@ -62,7 +62,7 @@ impl Internal for PodWire {
     }
 }
 
-impl Internal for Service {
+impl HasClusterAddresses for Service {
     fn addresses(self) -> Vec<String> {
         let spec = self.spec.unwrap_or_default();
         let ingress = self.status.and_then(|status| status.load_balancer?.ingress);
@@ -73,7 +73,7 @@ impl Internal for Service {
     }
 }
 
-impl Internal for ServiceCIDR {
+impl HasClusterAddresses for ServiceCIDR {
     fn addresses(self) -> Vec<String> {
         self.spec.and_then(|spec| spec.cidrs).unwrap_or_default()
     }
@@ -104,7 +104,7 @@ impl Addresses {
     }
 
     /// Applies an event, and returns the addresses and CIDRs that were added or removed.
-    pub(crate) fn apply<K: Internal>(&mut self, event: WatchEvent<Lenient<K>>) -> Vec<IpNet> {
+    pub(crate) fn apply<K: HasClusterAddresses>(&mut self, event: WatchEvent<Lenient<K>>) -> Vec<IpNet> {
         let cache = self.by_kind.entry(K::KIND.resource()).or_default();
         let mut changed = Vec::new();
         let is_allowed =

@@ -269,7 +269,7 @@ mod tests {
     #[case("{tcpSocket: {port: api}, periodSeconds: 4000000000}", "at most 86400")]
     #[case(r#"{httpGet: {port: api, path: "/ HTTP/1.1\r\n"}}"#, "without spaces")]
     #[case("{httpGet: {port: api, httpHeaders: [{name: Cookie, value: a}]}}", "only a Host header")]
-    fn invalid_checks(#[case] text: &str, #[case] expected: &str) {
+    fn an_invalid_check_is_rejected_with_a_one_line_reason(#[case] text: &str, #[case] expected: &str) {
         let message = parse(text).unwrap_err().to_string();
         assert!(message.contains(expected) && !message.contains('\n'), "{message}");
     }

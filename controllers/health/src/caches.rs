@@ -15,7 +15,7 @@ use service_controllers_runtime::controller::ObjectName;
 use service_controllers_runtime::reconcile::{WorkItem, WorkQueue, pacing::Urgency};
 use service_controllers_runtime::report::trigger::Event;
 
-use crate::addresses::{Addresses, Internal};
+use crate::addresses::{Addresses, HasClusterAddresses};
 use crate::annotation::HEALTH_CHECK;
 use crate::plan::{Kind, Reference};
 use crate::slice::{Slice, address, endpoints};
@@ -122,7 +122,7 @@ impl Caches {
         self.address_event(event);
     }
 
-    pub(crate) fn address_event<K: Internal>(&mut self, event: WatchEvent<Lenient<K>>) {
+    pub(crate) fn address_event<K: HasClusterAddresses>(&mut self, event: WatchEvent<Lenient<K>>) {
         let changed = self.addresses.apply(event);
         if changed.is_empty() {
             return;

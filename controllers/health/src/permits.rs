@@ -36,7 +36,7 @@ impl Permits {
         NamespacePermits {
             namespace,
             limit: self.share,
-            own: Semaphore::new(self.share),
+            per_namespace: Semaphore::new(self.share),
             all: Arc::clone(&self.all),
             last_warning: Mutex::default(),
         }
@@ -47,7 +47,7 @@ impl Permits {
 pub(crate) struct NamespacePermits {
     namespace: Text,
     limit: usize,
-    own: Semaphore,
+    per_namespace: Semaphore,
     all: Arc<Semaphore>,
     last_warning: Mutex<Option<Instant>>,
 }
@@ -56,8 +56,9 @@ impl NamespacePermits {
     /// Waits until a probe may be sent, and logs a warning if that takes longer than the probe's `period`.
     pub(crate) async fn acquire(&self, period: Duration) -> [Option<SemaphorePermit<'_>>; 2] {
         // The semaphores are never closed, so neither permit can be missing.
-        let mut permits =
-            std::pin::pin!(async { [self.own.acquire().await.ok(), self.all.acquire().await.ok()] });
+        let mut permits = std::pin::pin!(async {
+            [self.per_namespace.acquire().await.ok(), self.all.acquire().await.ok()]
+        });
         if let Ok(permits) = timeout(period, &mut permits).await {
             return permits;
         }

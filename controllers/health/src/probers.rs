@@ -128,7 +128,7 @@ impl Task {
     async fn run(self) {
         let period = self.check.period;
         sleep(self.check.initial_delay).await;
-        let mut due = first_turn(&self.service, period);
+        let mut due = first_probe_time(&self.service, period);
         loop {
             sleep_until(due).await;
             // The future is boxed, because every task would otherwise reserve memory for a TLS connection even while it is idle.
@@ -152,8 +152,8 @@ impl Task {
         if self.health.lock().record(result, &self.check) {
             // A failed probe is urgent if `failureThreshold` is above 1. Other results are debounced, because the remaining probes of this
             // round could still change the decision.
-            let is_certain = matches!(result, ProbeResult::Failed(_)) && self.check.failure_threshold > 1;
-            let urgency = if is_certain { Urgency::Out } else { Urgency::Settle };
+            let is_urgent = matches!(result, ProbeResult::Failed(_)) && self.check.failure_threshold > 1;
+            let urgency = if is_urgent { Urgency::Out } else { Urgency::Settle };
             let mut item = WorkItem::new(self.service.clone(), urgency, Event::Time);
             item.detail = Some("a probe's result changed".into());
             self.queue.enqueue(item);
@@ -163,7 +163,7 @@ impl Task {
 
 /// Returns the time of a task's first probe. The endpoints of one Service are probed together, and different Services are spread over the
 /// period.
-fn first_turn(service: &ObjectName, period: Duration) -> Instant {
+fn first_probe_time(service: &ObjectName, period: Duration) -> Instant {
     static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
     let offset = u128::from(BuildHasherDefault::<DefaultHasher>::default().hash_one(service));
     let elapsed = (EPOCH.elapsed().as_nanos() + offset) % period.as_nanos();

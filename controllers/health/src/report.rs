@@ -13,7 +13,7 @@ use service_controllers_runtime::report::note::ObjectEvent;
 
 use crate::health::Failure;
 use crate::metrics::HealthMetrics;
-use crate::plan::{Kind, Notice, Plan, resolved};
+use crate::plan::{EventContent, Kind, Plan, resolved};
 
 pub(crate) struct Reporter {
     metrics: HealthMetrics,
@@ -23,7 +23,7 @@ pub(crate) struct Reporter {
 /// What has been reported about a Service and still applies.
 #[derive(Default)]
 struct Reported {
-    warnings: BTreeSet<Notice>,
+    warnings: BTreeSet<EventContent>,
     unhealthy: Vec<(IpAddr, Failure)>,
 }
 
@@ -69,7 +69,7 @@ impl Reporter {
     }
 }
 
-fn warning_event(service: &ObjectName, warning: &Notice) -> ObjectEvent {
+fn warning_event(service: &ObjectName, warning: &EventContent) -> ObjectEvent {
     let metadata = metadata(service, warning);
     let reason = warning.reason;
     let message = warning.message.clone();
@@ -84,7 +84,7 @@ fn warning_event(service: &ObjectName, warning: &Notice) -> ObjectEvent {
     }
 }
 
-fn metadata(service: &ObjectName, notice: &Notice) -> ObjectMeta {
+fn metadata(service: &ObjectName, notice: &EventContent) -> ObjectMeta {
     ObjectMeta {
         namespace: Some(service.namespace.to_string()),
         name: Some(notice.object.name.clone()),

@@ -145,7 +145,13 @@ impl KubeApi {
         self.send(Method::GET, path, "", Bytes::new()).await
     }
 
-    async fn send(&self, method: Method, path: String, kind: &'static str, body: Bytes) -> Answer<Bytes> {
+    async fn send(
+        &self,
+        method: Method,
+        path: String,
+        media_type: &'static str,
+        body: Bytes,
+    ) -> Answer<Bytes> {
         let accept = if method == Method::POST || method == Method::PUT { ACCEPT_METADATA } else { JSON };
         let mut request = Request::builder()
             .method(method)
@@ -153,7 +159,7 @@ impl KubeApi {
             .header(header::ACCEPT, accept)
             .header(header::USER_AGENT, USER_AGENT);
         if !body.is_empty() {
-            request = request.header(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+            request = request.header(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
         }
         let request = request.body(Body::from(body)).map_err(RequestError::unencodable)?;
         let response = self.requests.send(request).await?;
@@ -281,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_of_a_traced_reconcile_names_its_span() {
+    async fn only_a_traced_reconcile_sends_a_traceparent_header() {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let service = {
             let seen = Arc::clone(&seen);
@@ -303,10 +309,12 @@ mod tests {
             begun: Instant::now(),
             planning: Duration::ZERO,
         };
-        let (kept, other, write) = (clock(true), clock(false), update());
-        kept.trace(look::WRITES, api.write(&write)).await.unwrap();
+        let (sampled, other, write) = (clock(true), clock(false), update());
+        sampled.trace(look::WRITES, api.write(&write)).await.unwrap();
         other.trace(0, api.write(&write)).await.unwrap();
-        let parent = |place| Some(format!("00-{:032x}-{:016x}-01", kept.id.number(), kept.id.span(place)));
+        let parent = |span_index| {
+            Some(format!("00-{:032x}-{:016x}-01", sampled.id.number(), sampled.id.span(span_index)))
+        };
         assert_eq!(*seen.lock(), [parent(look::WRITES), None]);
     }
 
@@ -329,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn protobuf_is_sent_once_offered_and_until_rejected() {
+    async fn writes_use_protobuf_after_a_protobuf_response_until_the_server_rejects_it() {
         let mut object = crate::objects::messages::Endpoints::default();
         (object.metadata.uid, object.metadata.resource_version) = ("u".into(), "7".into());
         let body = Bytes::from(service_client::protobuf::encode("v1", "Endpoints", &object));
@@ -350,7 +358,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_through_shadow_mode_selects_json() {
+    async fn writes_use_json_after_a_response_from_shadow_mode() {
         let service = tower::service_fn(|_: Request<Body>| {
             std::future::ready(http::Response::builder().extension(WritesWithheld).body(Body::empty()))
         });
@@ -361,10 +369,10 @@ mod tests {
         assert_eq!(api.content_type(), ContentType::Json);
     }
 
-    fn counting(taken: &Arc<AtomicUsize>, responds: bool) -> kube::Client {
-        let taken = Arc::clone(taken);
+    fn counting_client(request_count: &Arc<AtomicUsize>, responds: bool) -> kube::Client {
+        let request_count = Arc::clone(request_count);
         let service = tower::service_fn(move |_: Request<Body>| {
-            taken.fetch_add(1, Ordering::Relaxed);
+            request_count.fetch_add(1, Ordering::Relaxed);
             async move {
                 if !responds {
                     std::future::pending::<()>().await;
@@ -403,7 +411,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_write_that_waited_past_the_end_of_the_term_is_not_sent() {
         let (leadership, sent) = (Leadership::follower(), Arc::new(AtomicUsize::new(0)));
-        let api = KubeApi::new(counting(&sent, true), 1.0, 1, leadership.clone());
+        let api = KubeApi::new(counting_client(&sent, true), 1.0, 1, leadership.clone());
         assert_eq!(api.write(&update()).await, Err(NOT_LEADING), "the process is not the leader yet");
         tokio::time::advance(Duration::from_secs(1)).await;
         leadership.begin(Moment::now(), Duration::from_millis(9_500));
@@ -420,7 +428,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_write_without_a_response_is_abandoned_when_the_term_ends() {
         let (leadership, sent) = (Leadership::follower(), Arc::new(AtomicUsize::new(0)));
-        let (api, begun) = (KubeApi::new(counting(&sent, false), 0.0, 0, leadership.clone()), Instant::now());
+        let (api, begun) =
+            (KubeApi::new(counting_client(&sent, false), 0.0, 0, leadership.clone()), Instant::now());
         leadership.begin(Moment::now(), Duration::from_secs(10));
         let response = api.write(&update()).await;
         assert_eq!((response.clone(), sent.load(Ordering::Relaxed)), (Err(NOT_LEADING), 1));
@@ -432,7 +441,7 @@ mod tests {
     async fn typed_requests_share_the_rate_limit_and_need_the_lease() {
         let leadership = Leadership::follower();
         let sent = Arc::new(AtomicUsize::new(0));
-        let api = KubeApi::new(counting(&sent, true), 1.0, 1, leadership.clone());
+        let api = KubeApi::new(counting_client(&sent, true), 1.0, 1, leadership.clone());
         let typed = api.fenced_client();
         let patch = || typed.send(Request::patch("/").body(Body::empty()).unwrap());
         assert_eq!(request_error_of(&patch().await.unwrap_err()), NOT_LEADING);

@@ -1,4 +1,4 @@
-//! Leader election with a Lease. `decide` and `next` are pure; `Election` sends the requests.
+//! Leader election with a Lease. `decide` and `next_spec` are pure; `Election` sends the requests.
 //!
 //! As in client-go, a replica never trusts another replica's clock: it measures the time since *it* saw the Lease change. The leader may
 //! write until the renew deadline, counted from the moment at which it sent its last successful update of the Lease. The rest of the
@@ -29,9 +29,9 @@ use crate::report::failures::Subject;
 use crate::report::log::{About, Failure, FailureLog};
 
 /// How long a shutdown waits for a request in flight. An attempt that had less time than this is not reported as failed.
-const LAST_ATTEMPT: Duration = Duration::from_secs(1);
+const MIN_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 /// If a sleep overruns by more than this, the process must have been stalled.
-const STALL: Duration = Duration::from_secs(1);
+const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 /// For this many retry periods, a replica with incomplete or stale caches leaves a free Lease to the others.
 const DEFERRED_PERIODS: u32 = 2;
 
@@ -74,7 +74,7 @@ fn decide(spec: &LeaseSpec, unchanged_for: Duration, candidate: &Candidate) -> D
 }
 
 /// The Lease after this replica has taken or renewed it.
-fn next(spec: Option<&LeaseSpec>, candidate: &Candidate, now: Timestamp, renewed: bool) -> LeaseSpec {
+fn next_spec(spec: Option<&LeaseSpec>, candidate: &Candidate, now: Timestamp, renewed: bool) -> LeaseSpec {
     let now = MicroTime(now);
     let acquired = spec.and_then(|spec| spec.acquire_time.clone()).filter(|_| renewed);
     let transitions = spec.and_then(|spec| spec.lease_transitions).unwrap_or_default();
@@ -127,7 +127,7 @@ impl Election {
         failures: Arc<FailureLog>,
     ) -> Self {
         // One request on a dead connection must not use up all the time until the renew deadline.
-        let limit = (candidate.renew_deadline / 2).max(LAST_ATTEMPT);
+        let limit = (candidate.renew_deadline / 2).max(MIN_ATTEMPT_TIME);
         Self {
             api: Api::namespaced(bounded_by(&client, limit), &candidate.namespace),
             candidate,
@@ -214,17 +214,17 @@ impl Election {
         let mut renewed = Moment::now();
         let mut pause = retry_period;
         loop {
-            let asleep = Moment::now();
+            let sleep_started = Moment::now();
             if shutdown.run_until_cancelled(sleep(pause)).await.is_none() {
                 return TermEnd::Released;
             }
-            let left = renew_timeout.saturating_sub(renewed.elapsed());
-            if left.is_zero() {
-                return self.overdue(asleep.elapsed().saturating_sub(pause));
+            let remaining = renew_timeout.saturating_sub(renewed.elapsed());
+            if remaining.is_zero() {
+                return self.overdue(sleep_started.elapsed().saturating_sub(pause));
             }
             let started = Moment::now();
-            let attempt = self.attempt("renew", left, shutdown).await;
-            if attempt.is_none() && started.elapsed() > left + STALL {
+            let attempt = self.attempt("renew", remaining, shutdown).await;
+            if attempt.is_none() && started.elapsed() > remaining + STALL_THRESHOLD {
                 return self.overdue(started.elapsed());
             }
             let interval = match (attempt, &self.error) {
@@ -246,11 +246,11 @@ impl Election {
         }
     }
 
-    /// Describes why the Lease was not renewed in time. `late` is how much longer than planned the last wait took.
-    fn overdue(&self, late: Duration) -> TermEnd {
+    /// Describes why the Lease was not renewed in time. `overrun` is how much longer than planned the last wait took.
+    fn overdue(&self, overrun: Duration) -> TermEnd {
         let cause = match &self.error {
-            _ if late > STALL => {
-                format!("this process did not run for {late:.1?} (stopped, suspended or starved of CPU)")
+            _ if overrun > STALL_THRESHOLD => {
+                format!("this process did not run for {overrun:.1?} (stopped, suspended or starved of CPU)")
             }
             Some(error) => error.to_string(),
             None => "no update was stored in time".to_owned(),
@@ -268,7 +268,7 @@ impl Election {
     ) -> Option<Attempt> {
         let abandoned = async {
             shutdown.cancelled().await;
-            sleep(LAST_ATTEMPT).await;
+            sleep(MIN_ATTEMPT_TIME).await;
         };
         let result = tokio::select! {
             () = abandoned => return None,
@@ -283,7 +283,7 @@ impl Election {
                 return Some(attempt);
             }
             Ok(Err(error)) => error,
-            Err(_) if limit < LAST_ATTEMPT => return None,
+            Err(_) if limit < MIN_ATTEMPT_TIME => return None,
             Err(_) => RequestError::Unreachable(format!("timed out after {limit:.1?}")),
         };
         if matches!(error, RequestError::Rejected { code: 403, .. }) {
@@ -314,13 +314,13 @@ impl Election {
                 self.deferring_since = None;
                 Ok(Attempt::AnotherLeads)
             }
-            Decision::Take if self.defers() => Ok(Attempt::Undecided),
+            Decision::Take if self.should_defer() => Ok(Attempt::Undecided),
             decision => self.store(lease, decision == Decision::Renew).await,
         }
     }
 
     /// Whether to leave a free Lease to a replica with better caches for now.
-    fn defers(&mut self) -> bool {
+    fn should_defer(&mut self) -> bool {
         let is_filling = self.caches_filled.as_ref().is_some_and(|filled| !filled.is_cancelled());
         let is_impaired = is_filling || !self.watches.failures().is_empty();
         let since = self.deferring_since.get_or_insert_with(Instant::now);
@@ -332,7 +332,7 @@ impl Election {
     async fn store(&mut self, old: Option<Lease>, renews: bool) -> Answer<Attempt> {
         let Candidate { name, namespace, .. } = &self.candidate;
         let old_spec = old.as_ref().and_then(|old| old.spec.as_ref());
-        let spec = Some(next(old_spec, &self.candidate, Timestamp::now(), renews));
+        let spec = Some(next_spec(old_spec, &self.candidate, Timestamp::now(), renews));
         let sent = Moment::now();
         let response = if let Some(old) = old {
             self.api.replace(name, &PostParams::default(), &Lease { spec, ..old }).await
@@ -442,27 +442,31 @@ mod tests {
     #[case(Some("other"), 20, Decision::Take)]
     #[case(Some(""), 0, Decision::Take)]
     #[case(None, 0, Decision::Take)]
-    fn decisions(#[case] holder: Option<&str>, #[case] seen_for: u64, #[case] decision: Decision) {
+    fn decide_depends_on_the_holder_and_the_expiry(
+        #[case] holder: Option<&str>,
+        #[case] seen_for: u64,
+        #[case] decision: Decision,
+    ) {
         assert_eq!(decide(&held_by(holder), Duration::from_secs(seen_for), &candidate()), decision);
     }
 
     #[test]
     fn a_fractional_duration_is_rounded_up() {
         let candidate = Candidate { duration: Duration::from_millis(2900), ..candidate() };
-        assert_eq!(next(None, &candidate, Timestamp::UNIX_EPOCH, false).lease_duration_seconds, Some(3));
+        assert_eq!(next_spec(None, &candidate, Timestamp::UNIX_EPOCH, false).lease_duration_seconds, Some(3));
     }
 
     #[test]
-    fn a_renewal_keeps_the_acquire_time_and_a_takeover_counts() {
+    fn a_renewal_keeps_the_acquire_time_and_a_takeover_increments_the_transitions() {
         let now = Timestamp::from_second(1_000).unwrap();
-        let renewed = next(Some(&held_by(Some("me"))), &candidate(), now, true);
+        let renewed = next_spec(Some(&held_by(Some("me"))), &candidate(), now, true);
         assert_eq!(renewed.acquire_time, Some(MicroTime(Timestamp::UNIX_EPOCH)));
         assert_eq!((renewed.renew_time, renewed.lease_transitions), (Some(MicroTime(now)), Some(3)));
-        let taken = next(Some(&held_by(Some("other"))), &candidate(), now, false);
+        let taken = next_spec(Some(&held_by(Some("other"))), &candidate(), now, false);
         assert_eq!(taken.acquire_time, Some(MicroTime(now)));
         assert_eq!(taken.lease_transitions, Some(4));
         assert_eq!(taken.lease_duration_seconds, Some(15));
-        assert_eq!(next(Some(&held_by(Some(""))), &candidate(), now, false).lease_transitions, Some(4));
-        assert_eq!(next(None, &candidate(), now, false).lease_transitions, Some(0));
+        assert_eq!(next_spec(Some(&held_by(Some(""))), &candidate(), now, false).lease_transitions, Some(4));
+        assert_eq!(next_spec(None, &candidate(), now, false).lease_transitions, Some(0));
     }
 }

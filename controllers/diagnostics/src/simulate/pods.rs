@@ -42,14 +42,14 @@ impl Scheduler {
     /// replacements.
     pub(super) fn evict(&self, snapshot: &mut Snapshot, node: &str, is_lost: bool) -> Pods {
         let is_healthy = snapshot.index.nodes.get(node).is_some_and(|node| node.ready);
-        let mut evicted = current(snapshot, |key, pod| {
+        let mut evicted = matching_pods(snapshot, |key, pod| {
             // A Node owns its static pods.
             pod.node.as_deref() == Some(node)
                 && (is_lost || !matches!(self.owner(snapshot, key).0, "DaemonSet" | "Node"))
         });
         report_outages(snapshot, node, &evicted);
         for ((namespace, _), (pod, labels)) in &mut evicted {
-            put(snapshot, namespace, Pod { terminating: true, ..pod.clone() }, labels);
+            store_pod(snapshot, namespace, Pod { terminating: true, ..pod.clone() }, labels);
             // A pod that fails on a healthy node would fail on the next one too.
             pod.ready |= !is_healthy || pod.terminating;
         }
@@ -68,7 +68,7 @@ impl Scheduler {
             if is_replaced {
                 let mut unscheduled = Pod { node: None, ready: false, ..pod.clone() };
                 unscheduled.ips.clear();
-                put(snapshot, &key.0, unscheduled, &labels);
+                store_pod(snapshot, &key.0, unscheduled, &labels);
                 self.pending.insert(key, (pod, labels));
             }
         }
@@ -76,17 +76,18 @@ impl Scheduler {
     }
 
     /// Starts a pod of each DaemonSet on each new node, and then schedules the pending pods.
-    pub(super) fn populate(&mut self, snapshot: &mut Snapshot, nodes: &[Text]) {
-        let daemons = current(snapshot, |key, pod| pod.ready && self.owner(snapshot, key).0 == "DaemonSet");
-        let by_set: BTreeMap<_, _> = daemons
+    pub(super) fn start_pods_on_new_nodes(&mut self, snapshot: &mut Snapshot, nodes: &[Text]) {
+        let daemons =
+            matching_pods(snapshot, |key, pod| pod.ready && self.owner(snapshot, key).0 == "DaemonSet");
+        let by_daemon_set: BTreeMap<_, _> = daemons
             .iter()
             .map(|(key, pod)| ((&key.0, self.owner(snapshot, key).1.to_owned()), pod))
             .collect();
-        for ((namespace, set), (model, labels)) in by_set {
-            let ports: Arc<[_]> = snapshot.ports_of(namespace, model).into();
+        for ((namespace, set), (template, labels)) in by_daemon_set {
+            let ports: Arc<[_]> = snapshot.ports_of(namespace, template).into();
             for node in nodes {
                 let key = snapshot.index.names(namespace, &format!("{set}-{node}"));
-                put(snapshot, namespace, self.start(model, &key.1, node), labels);
+                store_pod(snapshot, namespace, self.start(template, &key.1, node), labels);
                 snapshot.related.ports.insert(key.clone(), Arc::clone(&ports));
                 self.owners.insert(key, format!("DaemonSet {set}").into());
             }
@@ -100,28 +101,32 @@ impl Scheduler {
         nodes.retain(|node| !self.drained.contains(node));
         for node in nodes.iter().cycle() {
             let Some(((namespace, name), (pod, labels))) = self.pending.pop_first() else { break };
-            put(snapshot, &namespace, self.start(&pod, &name, node), &labels);
+            store_pod(snapshot, &namespace, self.start(&pod, &name, node), &labels);
         }
     }
 
-    fn start(&mut self, model: &Pod, name: &Text, node: &Text) -> Pod {
+    fn start(&mut self, template: &Pod, name: &Text, node: &Text) -> Pod {
         self.started += 1;
         let number = FIRST_ADDRESS + self.started;
         Pod {
             name: Arc::clone(name),
             uid: format!("sim-pod-{number}").as_str().into(),
             node: Some(Arc::clone(node)),
-            ips: model.ips.iter().map(|ip| pod_address(number, ip.is_ipv6() == Some(true)).into()).collect(),
+            ips: template
+                .ips
+                .iter()
+                .map(|ip| pod_address(number, ip.is_ipv6() == Some(true)).into())
+                .collect(),
             terminating: false,
-            ..model.clone()
+            ..template.clone()
         }
     }
 }
 
-fn current(snapshot: &Snapshot, matches: impl Fn(&PodKey, &Pod) -> bool) -> Pods {
+fn matching_pods(snapshot: &Snapshot, matches: impl Fn(&PodKey, &Pod) -> bool) -> Pods {
     let mut found = Pods::new();
-    for (namespace, space) in &snapshot.index.namespaces {
-        for (pod, labels) in space.pods.names().filter_map(|name| space.pods.get(name)) {
+    for (namespace, objects) in &snapshot.index.namespaces {
+        for (pod, labels) in objects.pods.names().filter_map(|name| objects.pods.get(name)) {
             let key = (Arc::clone(namespace), Arc::clone(&pod.name));
             if matches(&key, pod) {
                 found.insert(key, (Pod::clone(pod), labels.clone()));
@@ -131,7 +136,7 @@ fn current(snapshot: &Snapshot, matches: impl Fn(&PodKey, &Pod) -> bool) -> Pods
     found
 }
 
-fn put(snapshot: &mut Snapshot, namespace: &Text, pod: Pod, labels: &Labels) {
+fn store_pod(snapshot: &mut Snapshot, namespace: &Text, pod: Pod, labels: &Labels) {
     let name = Arc::clone(&pod.name);
     let change = snapshot.index.namespaces.entry(Arc::clone(namespace)).or_default().pods.apply(pod, labels);
     snapshot.mark_changed(&PodFact { namespace: Arc::clone(namespace), name, change });

@@ -34,7 +34,7 @@ pub(super) fn run(edit: &Edit, world: &mut World<'_>) -> Result<(), String> {
         }
         Edit::Zone { name, nodes } => {
             let added = add_nodes(snapshot, name, *nodes).map_err(|error| error.to_string())?;
-            world.scheduler.populate(snapshot, &added);
+            world.scheduler.start_pods_on_new_nodes(snapshot, &added);
             format!("zone {name} with {}", counted(*nodes, "node"))
         }
         Edit::Drain(name) => {
@@ -65,7 +65,7 @@ pub(super) fn run(edit: &Edit, world: &mut World<'_>) -> Result<(), String> {
         Edit::Service { namespace, name, change } => {
             let key = (namespace.clone(), name.clone());
             let old = snapshot.services.get(&key).ok_or(format!("Service {namespace}/{name} not found"))?;
-            let (summary, new) = changed(old, change)?;
+            let (summary, new) = edited_service(old, change)?;
             manifests.services.push((key, new));
             format!("Service {namespace}/{name}: {summary}")
         }
@@ -99,7 +99,7 @@ fn move_node(snapshot: &mut Snapshot, name: &str, zone: &str) {
 }
 
 /// Returns a summary of the change, and the changed Service.
-fn changed(old: &Service, change: &ServiceEdit) -> Result<(String, Service), String> {
+fn edited_service(old: &Service, change: &ServiceEdit) -> Result<(String, Service), String> {
     let mut object = json!(old);
     let summary = match change {
         ServiceEdit::DualStack => {

@@ -140,7 +140,7 @@ fn a_field_path_is_followed_or_rejected(#[case] edit: &str, #[case] note: &str) 
 
 #[test]
 fn writes_are_filtered_by_namespace_and_selector() {
-    let of = |namespace: Option<&str>, selector: Option<&str>| {
+    let count_writes = |namespace: Option<&str>, selector: Option<&str>| {
         let filter = ServiceFilter {
             namespace: namespace.map(ToOwned::to_owned),
             selector: selector.map(|text| Selector::parse(text).unwrap()),
@@ -153,12 +153,12 @@ fn writes_are_filtered_by_namespace_and_selector() {
         let simulation = simulator.run(&filter, &|| {});
         simulation.steps[0].totals.writes
     };
-    assert_eq!(of(None, None), 6);
-    assert_eq!(of(Some("demo"), None), 6);
-    assert_eq!(of(Some("shop"), None), 0);
-    assert_eq!(of(None, Some("tier=db")), 3);
-    assert_eq!(of(Some("demo"), Some("tier!=db")), 3);
-    assert_eq!(of(Some("shop"), Some("tier=db")), 0);
+    assert_eq!(count_writes(None, None), 6);
+    assert_eq!(count_writes(Some("demo"), None), 6);
+    assert_eq!(count_writes(Some("shop"), None), 0);
+    assert_eq!(count_writes(None, Some("tier=db")), 3);
+    assert_eq!(count_writes(Some("demo"), Some("tier!=db")), 3);
+    assert_eq!(count_writes(Some("shop"), Some("tier=db")), 0);
 }
 
 /// The workload starts with one pod on node `a`, or with one pod on each node if it is a DaemonSet. Node `c` is cordoned.
@@ -201,7 +201,7 @@ fn ready_at_the_end(simulator: Simulator) -> usize {
 #[rstest]
 #[case("NoSchedule", 0)]
 #[case("PreferNoSchedule", 6)]
-fn a_control_plane_taint_keeps_replacements_away(#[case] effect: &str, #[case] ready: usize) {
+fn replacement_pods_avoid_a_node_with_a_no_schedule_taint(#[case] effect: &str, #[case] ready: usize) {
     let mut simulator = cluster(&["node.n1=drained", "node.n2=gone", "node.n3=drained"]);
     let mut last = node("n4", "z1", 4000);
     last["spec"] = json!({"taints": [{"key": "node-role.kubernetes.io/control-plane", "effect": effect}]});

@@ -9,17 +9,17 @@ use crate::explain::{Kind, Snapshot};
 
 /// Returns the write that allocates a cluster IP or a node port to a Service.
 pub(super) fn allocation(snapshot: &Snapshot, (namespace, name): &Key, value: Value) -> Write {
-    let (kind, what) = match value {
+    let (kind, noun) = match value {
         Value::Address(_) => (Kind::IpAddress, "cluster IP"),
         Value::Port(_) => (Kind::NodePort, "node port"),
     };
-    let how = if snapshot.related.example_values.contains(&value) { "example" } else { "requested" };
+    let origin = if snapshot.related.example_values.contains(&value) { "example" } else { "requested" };
     Write {
         verb: "Create",
         kind: kind.name(),
         name: value.to_string(),
         service: format!("{namespace}/{name}"),
-        message: format!("{how} {what} for {namespace}/{name}"),
+        message: format!("{origin} {noun} for {namespace}/{name}"),
         ..Write::default()
     }
 }

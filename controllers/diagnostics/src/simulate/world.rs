@@ -41,7 +41,7 @@ pub(super) struct World<'a> {
 
 impl World<'_> {
     /// Returns a new resource version, which is higher than the resource version of any real object.
-    fn next(&mut self) -> u64 {
+    fn next_version(&mut self) -> u64 {
         self.written += 1;
         (1 << 62) + self.written
     }
@@ -61,7 +61,8 @@ impl World<'_> {
             if self.snapshot.related.rejected.contains(&(namespace.to_string(), service.to_string())) {
                 continue;
             }
-            let mut controllers = [Self::slices, Self::endpoints, Self::mirrors];
+            let mut controllers =
+                [Self::reconcile_slices, Self::reconcile_endpoints, Self::reconcile_mirrors];
             // For a Service without a selector, the mirroring controller runs before the EndpointSlice controller, because the mirrored
             // slices decide which of the pods' slices remain.
             if self
@@ -83,27 +84,27 @@ impl World<'_> {
 
     /// Returns the sorted names of all Services, and of Endpoints objects that have mirrored slices but no Service.
     fn services(&self) -> BTreeSet<(Text, Text)> {
-        let spaces = self.snapshot.index.namespaces.iter();
-        spaces
-            .flat_map(|(namespace, space)| {
-                let names = space.services.keys().chain(space.mirrors.keys());
+        let by_namespace = self.snapshot.index.namespaces.iter();
+        by_namespace
+            .flat_map(|(namespace, objects)| {
+                let names = objects.services.keys().chain(objects.mirrors.keys());
                 names.map(move |name| (Arc::clone(namespace), Arc::clone(name)))
             })
             .collect()
     }
 
-    fn slices(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
+    fn reconcile_slices(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
         let Some(service) = self.snapshot.index.service(namespace, name).cloned() else { return };
         let pods_known = self.snapshot.can_plan(&service);
         let planned = Planned::of_pods(&self.snapshot.index, &service, self.max_per_slice, pods_known);
         self.write_slices(namespace, name, planned.pairs, out);
     }
 
-    fn mirrors(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
-        let Some(space) = self.snapshot.index.namespace(namespace) else { return };
-        let slices = space.slices_of(SliceManager::Mirrors, name);
-        let service: Option<&Arc<Service>> = space.services.get(name);
-        let object = space.endpoints.get(name).filter(|object| {
+    fn reconcile_mirrors(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
+        let Some(objects) = self.snapshot.index.namespace(namespace) else { return };
+        let slices = objects.slices_of(SliceManager::Mirrors, name);
+        let service: Option<&Arc<Service>> = objects.services.get(name);
+        let object = objects.endpoints.get(name).filter(|object| {
             mirroring_plan::is_mirrored(object) && service.is_some_and(|service| service.selector.is_none())
         });
         let subsets = object.and_then(|object| object.subsets.clone());
@@ -130,7 +131,7 @@ impl World<'_> {
             let Ok(sent) = request(namespace, &write) else { continue };
             let name = self.store_write(namespace, &write, &sent);
             let event_bytes = match &write {
-                SliceWrite::Delete(old) => size(namespace, old),
+                SliceWrite::Delete(old) => serialized_size(namespace, old),
                 _ => sent.body.len(),
             };
             out.push(Write {
@@ -154,7 +155,7 @@ impl World<'_> {
             self.snapshot.index.slice_gone(namespace, &old.name);
             return old.name.to_string();
         }
-        let version = self.next();
+        let version = self.next_version();
         let mut object: Value = serde_json::from_slice(&sent.body).unwrap_or_default();
         if let SliceWrite::Create(new) = write {
             let prefix = new.generate_name.as_deref().unwrap_or_default();
@@ -169,7 +170,7 @@ impl World<'_> {
         name
     }
 
-    fn endpoints(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
+    fn reconcile_endpoints(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
         let index = &self.snapshot.index;
         let Some(service) = index.service(namespace, name).cloned() else { return };
         let cached = index.endpoints(namespace, name).cloned();
@@ -178,13 +179,18 @@ impl World<'_> {
             let Some(cached) = left_over else { return };
             let Ok(sent) = endpoints_request::delete(namespace, name, &cached) else { return };
             self.snapshot.index.endpoints_gone(namespace, name);
-            out.push(of_endpoints(namespace, name, &sent, "the Service no longer selects pods".to_owned()));
+            out.push(endpoints_write(
+                namespace,
+                name,
+                &sent,
+                "the Service no longer selects pods".to_owned(),
+            ));
             return;
         }
-        let Some(space) = index.namespace(namespace).filter(|_| self.snapshot.can_plan(&service)) else {
+        let Some(objects) = index.namespace(namespace).filter(|_| self.snapshot.can_plan(&service)) else {
             return;
         };
-        let pods = space.pods.pods_of(name).map(|pod| &**pod);
+        let pods = objects.pods.pods_of(name).map(|pod| &**pod);
         let desired = endpoints_plan::desired(&service, pods, |node| index.nodes.contains_key(node));
         let Some(after) = endpoints_plan::after(cached.as_ref(), &desired, None) else { return };
         let (labels, annotations) = (&after.labels, &after.annotations);
@@ -194,17 +200,17 @@ impl World<'_> {
         let (ready, others) = desired.subsets.iter().fold((0, 0), |(ready, others), subset| {
             (ready + subset.ready.len(), others + subset.not_ready.len())
         });
-        let version = self.next();
+        let version = self.next_version();
         let uid = cached.map_or(Uid::from(format!("sim-{version}").as_str()), |cached| cached.uid);
         let object = EndpointsObject { uid, version, subsets: Some(Arc::new(desired.subsets)), ..after };
         self.snapshot.index.endpoints_written(namespace, name, object);
         let truncated = if desired.truncated { ", truncated" } else { "" };
         let message = format!("{ready} ready, {others} not ready{truncated}");
-        out.push(of_endpoints(namespace, name, &sent, message));
+        out.push(endpoints_write(namespace, name, &sent, message));
     }
 }
 
-fn of_endpoints(namespace: &Text, name: &Text, sent: &Request, message: String) -> Write {
+fn endpoints_write(namespace: &Text, name: &Text, sent: &Request, message: String) -> Write {
     Write {
         verb: verb(sent.verb),
         kind: Kind::Endpoints.name(),
@@ -229,7 +235,7 @@ fn verb(verb: Verb) -> &'static str {
 }
 
 /// The serialized size of an existing slice, in bytes.
-fn size(namespace: &Text, slice: &Arc<Slice>) -> usize {
+fn serialized_size(namespace: &Text, slice: &Arc<Slice>) -> usize {
     let same = SliceWrite::Update { old: Arc::clone(slice), new: Slice::clone(slice) };
     request(namespace, &same).map_or(0, |sent| sent.body.len())
 }

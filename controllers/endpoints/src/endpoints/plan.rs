@@ -92,15 +92,15 @@ fn truncate(subsets: &mut [Subset]) -> bool {
     if ready + not_ready_count <= CAPACITY {
         return false;
     }
-    let cut_ready = ready > CAPACITY;
-    let (total, room) = if cut_ready { (ready, CAPACITY) } else { (not_ready_count, CAPACITY - ready) };
+    let truncates_ready = ready > CAPACITY;
+    let (total, room) = if truncates_ready { (ready, CAPACITY) } else { (not_ready_count, CAPACITY - ready) };
     let mut left = room;
     for subset in subsets {
-        let list = if cut_ready { &mut subset.ready } else { &mut subset.not_ready };
+        let list = if truncates_ready { &mut subset.ready } else { &mut subset.not_ready };
         let share = (list.len() * room).div_ceil(total).min(left);
         list.truncate(share);
         left -= list.len();
-        if cut_ready {
+        if truncates_ready {
             subset.not_ready.clear();
         }
     }
@@ -121,10 +121,10 @@ pub fn after(
     if let Some(known) = known {
         // Before Kubernetes 1.33, upstream's controller removes `managed-by`, so its absence alone causes no write.
         let ignored = |key: &str| key == keys::ENDPOINTS_MANAGED_BY && known.labels.get(key).is_none();
-        let mark = known.annotations.get(keys::OVER_CAPACITY).map(|value| &**value);
+        let over_capacity = known.annotations.get(keys::OVER_CAPACITY).map(|value| &**value);
         if known.digest == digest
             && known.labels.equal_without(&desired.labels, ignored)
-            && mark == desired.truncated.then_some(TRUNCATED)
+            && over_capacity == desired.truncated.then_some(TRUNCATED)
         {
             return None;
         }

@@ -118,25 +118,25 @@ impl ServiceEvents {
         index: &Index,
     ) -> Option<Note> {
         let by_zone = matches!(service.hinting(), Hinting::Field(Traffic::Close | Traffic::SameZone));
-        let (mut ready, mut without) = (0, Vec::new());
+        let (mut ready, mut without_zone) = (0, Vec::new());
         if by_zone && !index.all_nodes_have_zones() {
-            let used = |pod: &&Arc<Pod>| {
+            let is_ready_endpoint = |pod: &&Arc<Pod>| {
                 pod.can_be_endpoint() && (service.publish_not_ready || (pod.ready && !pod.terminating))
             };
-            for pod in pods.pods_of(&service.name).filter(used) {
+            for pod in pods.pods_of(&service.name).filter(is_ready_endpoint) {
                 let node = pod.node.as_ref().and_then(|name| Some((name, index.nodes.get(name)?)));
                 let Some((name, node)) = node else { continue };
                 ready += 1;
                 if node.zone.is_none() {
-                    without.push((&pod.name, name));
+                    without_zone.push((&pod.name, name));
                 }
             }
         }
-        let incomplete = !without.is_empty() && without.len() < ready;
+        let incomplete = !without_zone.is_empty() && without_zone.len() < ready;
         if std::mem::replace(&mut self.zones_incomplete, incomplete) || !incomplete {
             return None;
         }
-        let (count, (pod, node)) = (without.len(), without.first()?);
+        let (count, (pod, node)) = (without_zone.len(), without_zone.first()?);
         let requested = service.traffic.map_or("", Traffic::name);
         let message = format!(
             "trafficDistribution {requested} has no effect: {count} of {ready} ready endpoints have no zone, for example \

@@ -12,19 +12,19 @@ pub fn explain(index: &Index, namespace: &str, name: &str) -> Vec<String> {
     let Some(service) = space.services.get(name) else { return Vec::new() };
     let mut lines = Vec::new();
     for pod in space.pods.pods_of(name) {
-        if let Some(why) = left_out(index, service, pod) {
+        if let Some(why) = why_left_out(index, service, pod) {
             lines.push(format!("{} is left out: {why}", pod.name));
         } else {
-            lines.extend(service.ports.iter().filter_map(|port| odd_port(port, pod)));
+            lines.extend(service.ports.iter().filter_map(|port| describe_port_problem(port, pod)));
         }
     }
     lines
 }
 
-fn left_out(index: &Index, service: &Service, pod: &Pod) -> Option<String> {
-    let known = pod.node.as_ref().is_some_and(|node| index.nodes.contains_key(node));
+fn why_left_out(index: &Index, service: &Service, pod: &Pod) -> Option<String> {
+    let node_exists = pod.node.as_ref().is_some_and(|node| index.nodes.contains_key(node));
     let verdicts =
-        service.slice_families().iter().map(|family| verdict::in_slices(service, pod, known, *family));
+        service.slice_families().iter().map(|family| verdict::in_slices(service, pod, node_exists, *family));
     let why = verdicts.map(Result::err).collect::<Option<Vec<LeftOut>>>()?.first().copied()?;
     Some(match (why, &pod.node) {
         (LeftOut::TerminalPhase, _) => "it has finished".to_owned(),
@@ -34,7 +34,7 @@ fn left_out(index: &Index, service: &Service, pod: &Pod) -> Option<String> {
     })
 }
 
-fn odd_port(port: &ServicePort, pod: &Pod) -> Option<String> {
+fn describe_port_problem(port: &ServicePort, pod: &Pod) -> Option<String> {
     let TargetPort::Name(name) = &port.target else { return None };
     let named = |p: &&NamedPort| p.name == *name && p.protocol == port.protocol;
     let others: Vec<String> =
@@ -43,8 +43,8 @@ fn odd_port(port: &ServicePort, pod: &Pod) -> Option<String> {
     let pod_name = &pod.name;
     match target_ports::number(port, &pod.named_ports) {
         None => Some(format!("{pod_name} has no port {name}/{protocol}")),
-        Some(taken) if !others.is_empty() => Some(format!(
-            "{pod_name} has {name}/{protocol} more than once; using {taken}, ignoring {}",
+        Some(used_number) if !others.is_empty() => Some(format!(
+            "{pod_name} has {name}/{protocol} more than once; using {used_number}, ignoring {}",
             others.join(", ")
         )),
         Some(_) => None,

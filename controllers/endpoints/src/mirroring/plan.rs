@@ -86,13 +86,13 @@ pub fn plan(
     max: usize,
 ) -> MirrorPlan {
     let mut out = MirrorPlan::default();
-    let mirrored = mirrored(subsets, max, &mut out);
-    let mut left: Vec<&Arc<Slice>> = slices.iter().filter(|s| !s.deleting).collect();
+    let mirrored = desired_slices(subsets, max, &mut out);
+    let mut unmatched: Vec<&Arc<Slice>> = slices.iter().filter(|s| !s.deleting).collect();
     let mut creates = VecDeque::new();
     let annotations = object.annotations.without(|k| k == keys::TRIGGER_TIME || k == keys::LAST_APPLIED);
     for wanted in mirrored {
-        let position = left.iter().position(|s| s.family == wanted.family && s.ports == wanted.ports);
-        let Some(old) = position.map(|position| left.remove(position)) else {
+        let position = unmatched.iter().position(|s| s.family == wanted.family && s.ports == wanted.ports);
+        let Some(old) = position.map(|position| unmatched.remove(position)) else {
             out.added += wanted.endpoints.len();
             creates.push_back(wanted);
             continue;
@@ -101,21 +101,22 @@ pub fn plan(
         out.added += wanted.endpoints.len() - kept.min(wanted.endpoints.len());
         out.removed += old.endpoints.len() - kept;
         let changed = |e: &&Endpoint| {
-            let now = wanted.positions.get(&identity(e)).and_then(|position| wanted.endpoints.get(*position));
-            now.is_some_and(|now| !now.equals_ignoring_hints(e))
+            let desired =
+                wanted.positions.get(&identity(e)).and_then(|position| wanted.endpoints.get(*position));
+            desired.is_some_and(|desired| !desired.equals_ignoring_hints(e))
         };
         out.updated += old.endpoints.iter().filter(changed).count();
-        let own = |key: &str| key == keys::MANAGED_BY || key == keys::SERVICE_NAME;
+        let is_set_by_controller = |key: &str| key == keys::MANAGED_BY || key == keys::SERVICE_NAME;
         let is_up_to_date = !has_deleted_owner(name, object, old)
             && same_endpoints(&old.endpoints, &wanted.endpoints)
-            && old.labels.equal_without(&object.labels, own)
+            && old.labels.equal_without(&object.labels, is_set_by_controller)
             && old.annotations == annotations;
         if !is_up_to_date {
             let new = Slice { generate_name: None, ..slice(name, object, &annotations, wanted) };
             out.writes.push(rewrite(old, new));
         }
     }
-    for old in left {
+    for old in unmatched {
         out.removed += old.endpoints.len();
         let position = creates.iter().position(|wanted| wanted.family == old.family);
         let Some(wanted) = position.and_then(|position| creates.remove(position)) else {
@@ -143,7 +144,7 @@ pub fn remove(slices: &[Arc<Slice>]) -> Vec<SliceWrite> {
     slices.iter().filter(|s| !s.deleting).map(|s| SliceWrite::Delete(Arc::clone(s))).collect()
 }
 
-fn mirrored(subsets: &[Subset], max: usize, out: &mut MirrorPlan) -> Vec<MirroredSlice> {
+fn desired_slices(subsets: &[Subset], max: usize, out: &mut MirrorPlan) -> Vec<MirroredSlice> {
     let mut packer = Repacker::default();
     for subset in subsets {
         for (ready, addresses) in [(true, &subset.ready), (false, &subset.not_ready)] {

@@ -18,16 +18,16 @@ use crate::requests::endpoints as requests;
 use crate::state::State;
 
 /// If a Service has at most this many pods, every change is written immediately.
-const FEW_PODS: u32 = 100;
+const MAX_PODS_WITHOUT_DELAY: u32 = 100;
 /// Each plan rebuilds the Endpoints object from all pods, so the next reconcile of a larger Service is delayed by this much per pod.
-const PAUSE_PER_POD: Duration = Duration::from_micros(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const DELAY_PER_POD: Duration = Duration::from_micros(200);
+const MAX_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) struct EndpointsController(pub(crate) Arc<Context>);
 
 /// A write of an Endpoints object.
 #[expect(clippy::large_enum_variant, reason = "a reconcile holds one")]
-enum Job {
+enum PlannedWrite {
     /// Creates the object, or updates `old`. `new` has the metadata, and `desired` the addresses.
     Put {
         old: Option<EndpointsObject>,
@@ -37,7 +37,7 @@ enum Job {
     Delete(EndpointsObject),
 }
 
-impl Job {
+impl PlannedWrite {
     fn changes_traffic(&self) -> bool {
         !matches!(self, Self::Put { old: Some(old), new, .. } if old.digest == new.digest)
     }
@@ -59,11 +59,11 @@ impl Reconciler for EndpointsController {
         self.refresh(attempt).await?;
         self.confirm_orphan(attempt).await?;
         context.require_usable_caches(attempt)?;
-        if let Some(job) = self.plan(attempt) {
-            if let Some(delay) = context.delay_of_repair(attempt, || job.changes_traffic()).await {
+        if let Some(planned) = self.plan(attempt) {
+            if let Some(delay) = context.delay_of_repair(attempt, || planned.changes_traffic()).await {
                 return Ok(Some(delay));
             }
-            self.write(attempt, &job).await?;
+            self.write(attempt, &planned).await?;
         }
         context.state.lock().synced(attempt.key());
         Ok(None)
@@ -75,13 +75,13 @@ impl EndpointsController {
     async fn refresh(&self, attempt: &Attempt) -> Answer<()> {
         let key = attempt.key();
         let Some(known) =
-            self.0.update(|state| state.of(key).endpoints.begin_read().then(|| state.endpoints(key)))
+            self.0.update(|state| state.key_state(key).endpoints.begin_read().then(|| state.endpoints(key)))
         else {
             return Ok(());
         };
         let found = self.0.read_endpoints(attempt).await;
         self.0.update(|state| {
-            let overlay = &mut state.of(key).endpoints;
+            let overlay = &mut state.key_state(key).endpoints;
             match (&found, &known) {
                 (Ok(Some(found)), _) => overlay.stored(&key.name, found.clone()),
                 (Ok(None), Some(known)) => overlay.deleted(&key.name, known),
@@ -99,17 +99,17 @@ impl EndpointsController {
     /// postponed.
     async fn confirm_orphan(&self, attempt: &Attempt) -> Result<(), Error> {
         let (Self(context), key) = (self, attempt.key());
-        if context.state.lock().of(key).is_orphaned_unconfirmed {
+        if context.state.lock().key_state(key).is_orphaned_unconfirmed {
             let is_missing = context.state.lock().index.service(&key.namespace, &key.name).is_none();
             if is_missing && !context.list::<IgnoredAny>(attempt, ObjectKind::Services).await?.is_empty() {
                 return Err(Error::Postponed);
             }
-            context.state.lock().of(key).is_orphaned_unconfirmed = false;
+            context.state.lock().key_state(key).is_orphaned_unconfirmed = false;
         }
         Ok(())
     }
 
-    fn plan(&self, attempt: &Attempt) -> Option<Job> {
+    fn plan(&self, attempt: &Attempt) -> Option<PlannedWrite> {
         let key @ Key { namespace, name, .. } = attempt.key();
         let state = &mut *self.0.state.lock();
         let old = state.endpoints(key);
@@ -119,36 +119,38 @@ impl EndpointsController {
         let Some(service) = index.service(namespace, name) else {
             state.is_orphaned &=
                 old.is_some() && !index.is_undecodable(ObjectKind::Services, namespace, name);
-            return old.filter(|_| state.is_orphaned).map(Job::Delete);
+            return old.filter(|_| state.is_orphaned).map(PlannedWrite::Delete);
         };
         state.is_orphaned = false;
         if !service.selects_pods() {
             state.begin_plan_without_pods();
             // If the Service is an ExternalName, delete the object that was generated from its pods. If the Service only lost its selector,
             // the object now belongs to the user.
-            return old.filter(|old| service.external_name && old.is_made_here()).map(Job::Delete);
+            return old.filter(|old| service.external_name && old.is_made_here()).map(PlannedWrite::Delete);
         }
 
         let pods = &index.namespace(namespace)?.pods;
-        attempt.hold_back(pause(index.pods_of(namespace, name)));
+        attempt.hold_back(reconcile_delay(index.pods_of(namespace, name)));
         state.begin_plan(service, pods);
         let desired = plan::desired(service, pods.pods_of(name).map(Arc::as_ref), |node| {
             may_lack_nodes || index.nodes.contains_key(node)
         });
         let new = plan::after(old.as_ref(), &desired, state.trigger_time)?;
-        Some(Job::Put { old, new, desired })
+        Some(PlannedWrite::Put { old, new, desired })
     }
 
     /// Sends a write, and records the response in the overlay.
-    async fn write(&self, attempt: &Attempt, job: &Job) -> Answer<()> {
+    async fn write(&self, attempt: &Attempt, planned: &PlannedWrite) -> Answer<()> {
         let key @ Key { namespace, name, .. } = attempt.key();
-        let (verb, old, (ready, not_ready)) = match job {
-            Job::Put { old: None, desired, .. } => (Verb::Create, None, desired.addresses()),
-            Job::Put { old: Some(old), desired, .. } => (Verb::Update, Some(old), desired.addresses()),
-            Job::Delete(old) => (Verb::Delete, Some(old), (0, 0)),
+        let (verb, old, (ready, not_ready)) = match planned {
+            PlannedWrite::Put { old: None, desired, .. } => (Verb::Create, None, desired.addresses()),
+            PlannedWrite::Put { old: Some(old), desired, .. } => {
+                (Verb::Update, Some(old), desired.addresses())
+            }
+            PlannedWrite::Delete(old) => (Verb::Delete, Some(old), (0, 0)),
         };
-        let encode = |content_type| match job {
-            Job::Put { new, desired, .. } => requests::put_as(
+        let encode = |content_type| match planned {
+            PlannedWrite::Put { new, desired, .. } => requests::put_as(
                 content_type,
                 namespace,
                 name,
@@ -157,10 +159,10 @@ impl EndpointsController {
                 &new.annotations,
                 &desired.subsets,
             ),
-            Job::Delete(old) => requests::delete(namespace, name, old),
+            PlannedWrite::Delete(old) => requests::delete(namespace, name, old),
         };
         attempt.wrote_addresses(ready, not_ready);
-        self.0.state.lock().of(key).endpoints.begin();
+        self.0.state.lock().key_state(key).endpoints.begin();
         let target = WriteTarget::new(verb, Resource::Endpoints, name, old.map(|old| old.version));
         let response = attempt.write(target, self.0.api.store(&encode), |stored, written| {
             written.after = (verb != Verb::Delete).then(|| cache::version(stored));
@@ -168,7 +170,7 @@ impl EndpointsController {
         let response = response.await;
 
         self.0.update(|state| {
-            let result = record(state, key, job, response);
+            let result = record_response(state, key, planned, response);
             state.end_requests(key);
             if let (Err(error), Some(service)) = (&result, state.index.service(namespace, name)) {
                 let (reason, message) = failure_event(verb, key, error);
@@ -195,27 +197,32 @@ fn failure_event(
     }
 }
 
-fn record(state: &mut State, key: &Key, job: &Job, response: Answer<MetaWire>) -> Answer<()> {
-    match (job, response) {
-        (Job::Put { new, .. }, Ok(metadata)) => {
+fn record_response(
+    state: &mut State,
+    key: &Key,
+    planned: &PlannedWrite,
+    response: Answer<MetaWire>,
+) -> Answer<()> {
+    match (planned, response) {
+        (PlannedWrite::Put { new, .. }, Ok(metadata)) => {
             // The metadata comes from the response, because admission may have added to it.
             let stored = EndpointsObject::read_metadata(&metadata, &mut state.index.shared);
-            let state = state.of(key);
+            let state = state.key_state(key);
             state.last_written = stored.version;
             state
                 .endpoints
                 .stored(&key.name, EndpointsObject { digest: new.digest, ready: new.ready, ..stored });
         }
-        (Job::Put { .. }, Err(RequestError::NamespaceTerminating)) => {}
+        (PlannedWrite::Put { .. }, Err(RequestError::NamespaceTerminating)) => {}
         // A conflict means that the name now belongs to another object.
-        (Job::Delete(old), Ok(_) | Err(RequestError::NotFound(_) | RequestError::Conflict(_))) => {
-            let state = state.of(key);
+        (PlannedWrite::Delete(old), Ok(_) | Err(RequestError::NotFound(_) | RequestError::Conflict(_))) => {
+            let state = state.key_state(key);
             state.endpoints.deleted(&key.name, old);
             state.is_orphaned = false;
         }
         (_, Err(error)) => {
-            if requires_read(&error, matches!(job, Job::Put { old: Some(_), .. })) {
-                state.of(key).endpoints.invalidate();
+            if requires_read(&error, matches!(planned, PlannedWrite::Put { old: Some(_), .. })) {
+                state.key_state(key).endpoints.invalidate();
             }
             return Err(error);
         }
@@ -223,8 +230,8 @@ fn record(state: &mut State, key: &Key, job: &Job, response: Answer<MetaWire>) -
     Ok(())
 }
 
-fn pause(pods: u32) -> Duration {
-    if pods > FEW_PODS { (PAUSE_PER_POD * pods).min(LONGEST_PAUSE) } else { Duration::ZERO }
+fn reconcile_delay(pods: u32) -> Duration {
+    if pods > MAX_PODS_WITHOUT_DELAY { (DELAY_PER_POD * pods).min(MAX_DELAY) } else { Duration::ZERO }
 }
 
 #[cfg(test)]
@@ -245,10 +252,10 @@ mod tests {
     }
 
     #[test]
-    fn only_large_services_pause() {
+    fn only_large_services_delay_their_next_reconcile() {
         assert_eq!(
-            [100, 500, 1_000_000].map(pause),
-            [Duration::ZERO, Duration::from_millis(100), LONGEST_PAUSE]
+            [100, 500, 1_000_000].map(reconcile_delay),
+            [Duration::ZERO, Duration::from_millis(100), MAX_DELAY]
         );
     }
 }

@@ -116,7 +116,7 @@ impl MirrorController {
                 let subsets = endpoints.subsets.as_deref().map_or(&[][..], Vec::as_slice);
                 let plan = plan::plan(&key.name, endpoints, subsets, &slices, max);
                 let not_mirrored = (plan.skipped, plan.invalid);
-                if std::mem::replace(&mut state.of(key).not_mirrored, not_mirrored) != not_mirrored {
+                if std::mem::replace(&mut state.key_state(key).not_mirrored, not_mirrored) != not_mirrored {
                     for event in warnings(key, endpoints, not_mirrored, max) {
                         attempt.emit(event);
                     }

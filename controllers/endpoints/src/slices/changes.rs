@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_of_hints_is_named() {
+    fn a_change_of_hints_is_described_as_gained_lost_or_replaced() {
         let hinted = |node: Option<&str>| Endpoint {
             hints: node.map(|node| Arc::new(Hints::for_node(&node.into()))),
             ..Endpoint::read(EndpointWire::default(), "default", &mut Index::default().shared)

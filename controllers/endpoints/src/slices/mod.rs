@@ -43,13 +43,14 @@ impl Context {
     /// Reads the slices again if a failed write or a relist has left their state in doubt.
     pub(crate) async fn refresh_slices(&self, attempt: &Attempt) -> Answer<()> {
         let key = attempt.key();
-        let Some(known) = self.update(|state| state.of(key).slices.begin_read().then(|| state.slices(key)))
+        let Some(known) =
+            self.update(|state| state.key_state(key).slices.begin_read().then(|| state.slices(key)))
         else {
             return Ok(());
         };
         let found = self.read_slices(attempt, manager(key)).await;
         self.update(|state| {
-            let overlay = &mut state.of(key).slices;
+            let overlay = &mut state.key_state(key).slices;
             match &found {
                 Ok(found) => {
                     for slice in &known {
@@ -61,7 +62,7 @@ impl Context {
                 }
                 Err(_) => overlay.invalidate(),
             }
-            state.of(key).plan_all_pods();
+            state.key_state(key).plan_all_pods();
             state.end_requests(key);
         });
         found.map(drop)
@@ -83,7 +84,7 @@ impl Context {
         attempt.metrics().wrote_for(planned.changes(), writes.len());
         let before = {
             let state = &mut *self.state.lock();
-            state.of(key).slices.begin();
+            state.key_state(key).slices.begin();
             state.slices(key)
         };
         let lone_update = matches!(writes[..], [SliceWrite::Update { .. }]);
@@ -156,18 +157,18 @@ impl Context {
                     Slice::read(SliceWire { metadata, ..SliceWire::default() }, &mut state.index.shared);
                 let (family, ports, endpoints) = (new.family, new.ports.clone(), Arc::clone(&new.endpoints));
                 let name = stored.name.clone();
-                let state = state.of(key);
+                let state = state.key_state(key);
                 state.last_written = state.last_written.max(stored.version);
                 state.slices.stored(&name, Arc::new(Slice { family, ports, endpoints, ..stored }));
             }
             // A conflict means that the name now belongs to another object.
             (SliceWrite::Delete(old), Ok(_) | Err(RequestError::NotFound(_) | RequestError::Conflict(_))) => {
-                state.of(key).slices.deleted(&old.name, old);
+                state.key_state(key).slices.deleted(&old.name, old);
             }
             (SliceWrite::Create(_), Err(RequestError::NamespaceTerminating)) => {}
             (_, Err(error)) => {
                 if requires_read(&error, lone_update) {
-                    state.of(key).slices.invalidate();
+                    state.key_state(key).slices.invalidate();
                 }
                 return Err(error);
             }

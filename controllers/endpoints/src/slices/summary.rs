@@ -32,8 +32,8 @@ pub(super) fn report(
 ) {
     let key = attempt.key();
     // A failed write or another client can leave an endpoint in two slices. Otherwise it is enough to compare the written slices.
-    let may_have_copies =
-        state.of(key).logged.failed_write.is_some() || !attempt.first_event().is_some_and(Event::is_of_pod);
+    let may_have_copies = state.key_state(key).logged.failed_write.is_some()
+        || !attempt.first_event().is_some_and(Event::is_of_pod);
     let after;
     let (old, new) = if may_have_copies && !stored.is_empty() {
         after = with_writes(before, stored);
@@ -47,9 +47,10 @@ pub(super) fn report(
     };
     let changes = changes::between(&old, &new);
     if !stored.is_empty() {
-        let mut named = describe(attempt, state, before, &changes);
-        named.is_only_metadata = key.controller == Controller::Mirrors && stored.iter().all(is_only_metadata);
-        attempt.changed_endpoints(named);
+        let mut log_entry = describe(attempt, state, before, &changes);
+        log_entry.is_only_metadata =
+            key.controller == Controller::Mirrors && stored.iter().all(is_only_metadata);
+        attempt.changed_endpoints(log_entry);
         warn_of_missing_ports(&state.index, key, &changes);
     }
 
@@ -70,7 +71,7 @@ pub(super) fn record_failure(
     before: &[Arc<Slice>],
     stored: &[SliceWrite],
 ) {
-    let failed_write = &mut state.of(attempt.key()).logged.failed_write;
+    let failed_write = &mut state.key_state(attempt.key()).logged.failed_write;
     let since = failed_write.as_ref().map_or(attempt.started(), |earlier| earlier.since);
     *failed_write = Some(Box::new(FailedWrite { since, slices: with_writes(before, stored) }));
 }
@@ -91,9 +92,9 @@ pub(crate) fn unlogged_changes(
         (endpoints_of(logged.iter().map(Arc::as_ref)), endpoints_of(slices.iter().map(Arc::as_ref)));
     let changes = changes::between(&old, &new);
     (!changes.is_empty()).then(|| {
-        let mut named = describe(attempt, state, &logged, &changes);
-        named.unconfirmed = Some(since.elapsed());
-        named
+        let mut log_entry = describe(attempt, state, &logged, &changes);
+        log_entry.unconfirmed = Some(since.elapsed());
+        log_entry
     })
 }
 
@@ -113,13 +114,13 @@ fn describe(
     changes: &[Changed<'_>],
 ) -> EndpointChanges {
     let key = attempt.key();
-    let mut named = EndpointChanges::default();
+    let mut log_entry = EndpointChanges::default();
     let mut reasons = Vec::new();
     for &Changed { endpoint, change, from, to } in changes {
         let list = match change {
-            Change::Added if !endpoint.is_ready() => Some(&mut named.unready),
-            Change::Added | Change::Ready | Change::Serving => Some(&mut named.joined),
-            Change::NotReady | Change::NotServing | Change::Removed => Some(&mut named.left),
+            Change::Added if !endpoint.is_ready() => Some(&mut log_entry.unready),
+            Change::Added | Change::Ready | Change::Serving => Some(&mut log_entry.joined),
+            Change::NotReady | Change::NotServing | Change::Removed => Some(&mut log_entry.left),
             _ => None,
         };
         let why = why_changed(&state.index, key, endpoint, change);
@@ -127,7 +128,7 @@ fn describe(
             list.extend(EndpointChanges::entry(endpoint, why.as_deref()));
         }
         if from != to {
-            named.transitions.extend(EndpointChanges::transition(endpoint, &print_transition(from, to)));
+            log_entry.transitions.extend(EndpointChanges::transition(endpoint, &print_transition(from, to)));
         }
         line_of!(
             key.controller,
@@ -145,13 +146,13 @@ fn describe(
         reasons.extend(why);
     }
     let slices = state.slices(key);
-    named.readiness = state.describe_readiness(key, &slices);
-    named.waiting = state.waiting_pods(key, &slices, &reasons);
+    log_entry.readiness = state.describe_readiness(key, &slices);
+    log_entry.waiting = state.waiting_pods(key, &slices, &reasons);
     // The log omits the resource versions of mirrored slices. They would have gaps, because some of their writes are only logged at DEBUG.
     if key.controller == Controller::Slices {
-        named.newest = Some(print_newest(newest_version(before), newest_version(&slices)));
+        log_entry.newest = Some(print_newest(newest_version(before), newest_version(&slices)));
     }
-    named
+    log_entry
 }
 
 /// Warns if pods that became ready endpoints lack a named `targetPort`.

@@ -4,7 +4,7 @@
 use service_client::keys;
 use service_client::objects::{HintsWire, IpWire, NamedWire, Pairs, SliceWire};
 
-use super::objects::{only_slice, ready_since, touch, triggers};
+use super::objects::{only_slice, ready_since, touch, trigger_times};
 use super::server::{Sim, node, pod, service};
 
 #[test]
@@ -25,7 +25,7 @@ fn the_node_is_hinted_even_if_the_node_object_does_not_exist() {
 }
 
 #[test]
-fn a_change_that_was_seen_is_not_the_trigger_of_a_later_write() {
+fn the_trigger_time_ignores_changes_that_an_earlier_reconcile_saw() {
     let third = [Some("2031-01-01T00:00:03Z".to_owned()), Some("2031-01-01T00:00:03Z".to_owned())];
 
     // Only the transition time of a Ready condition changes. The next reconcile is triggered by the Service.
@@ -40,7 +40,7 @@ fn a_change_that_was_seen_is_not_the_trigger_of_a_later_write() {
     assert_eq!(sim.settle(), 0);
     sim.change_pod("p2", |p| ready_since(p, false, "2031-01-01T00:00:03Z"));
     sim.settle();
-    assert_eq!(triggers(&sim, "web"), third);
+    assert_eq!(trigger_times(&sim, "web"), third);
 
     // A pod without an address changes its readiness.
     let mut sim = Sim::new(100);
@@ -55,7 +55,7 @@ fn a_change_that_was_seen_is_not_the_trigger_of_a_later_write() {
     assert_eq!(sim.settle(), 0);
     sim.change_pod("p2", |p| ready_since(p, false, "2031-01-01T00:00:03Z"));
     sim.settle();
-    assert_eq!(triggers(&sim, "web"), third);
+    assert_eq!(trigger_times(&sim, "web"), third);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn the_placeholder_of_a_deleted_service_of_the_same_name_is_kept() {
     assert_eq!(sim.settle(), 0, "neither it nor the Endpoints object is written");
     assert_eq!(only_slice(&sim, "web").metadata.name, left);
 
-    sim.foreign_delete(&left);
+    sim.foreign_delete_slice(&left);
     sim.settle();
     assert_eq!(only_slice(&sim, "web").metadata.owner_references[0].uid, "uid-of-another-service-web");
     assert_eq!(only_slice(&sim, "web").endpoints.len(), 0);
@@ -122,10 +122,10 @@ fn the_placeholder_of_a_deleted_service_of_the_same_name_is_kept() {
 }
 
 #[test]
-fn two_families_get_their_hints_with_one_event() {
+fn enabling_hints_for_both_ip_families_emits_one_event() {
     let take_events = |sim: &mut Sim| {
         sim.settle();
-        sim.notes.drain(..).map(|n| (n.reason.to_owned(), n.message)).collect::<Vec<_>>()
+        sim.events.drain(..).map(|n| (n.reason.to_owned(), n.message)).collect::<Vec<_>>()
     };
     let mut sim = Sim::new(100);
     sim.node(node("n1", Some("zone-a")));

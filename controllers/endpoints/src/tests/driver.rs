@@ -48,7 +48,7 @@ impl Outbox {
     }
 
     /// Returns the context of a new controller process, which starts as a standby.
-    pub(super) fn process(self: &Arc<Self>, max_per_slice: usize, max_per_subset: usize) -> Arc<Context> {
+    pub(super) fn new_process(self: &Arc<Self>, max_per_slice: usize, max_per_subset: usize) -> Arc<Context> {
         self.work.lock().clear();
         let outbox = Arc::clone(self);
         let enqueue = Box::new(move |item| outbox.work.lock().push(item));
@@ -87,7 +87,7 @@ impl ApiServer for Outbox {
 
 impl Sim {
     /// Starts the three controllers.
-    pub(crate) fn lead(&self) {
+    pub(crate) fn start_controllers(&self) {
         SliceController(Arc::clone(&self.context)).enqueue_all();
         EndpointsController(Arc::clone(&self.context)).enqueue_all();
         MirrorController(Arc::clone(&self.context)).enqueue_all();
@@ -99,7 +99,7 @@ impl Sim {
     }
 
     /// Whether each queued item gives its Service a first ready endpoint.
-    pub(crate) fn first_endpoints(&self) -> Vec<bool> {
+    pub(crate) fn first_endpoint_flags(&self) -> Vec<bool> {
         self.outbox.work.lock().iter().map(|item| item.is_first_endpoint).collect()
     }
 
@@ -153,7 +153,7 @@ impl Sim {
                 self.serve(key, request);
             }
         };
-        self.notes.extend(attempt.take_events());
+        self.events.extend(attempt.take_events());
         if outcome.is_err() {
             self.outbox.work.lock().push(WorkItem::new(key.clone(), Urgency::Now, Event::Time));
         }
@@ -164,23 +164,23 @@ impl Sim {
         match request {
             Request::Write(write, response) => {
                 response.send(self.write(&write)).unwrap();
-                if let Some(service) = &self.always_complete {
-                    let listed: BTreeSet<_> = self.listed(service).into_iter().collect();
-                    assert_eq!(listed.into_iter().collect::<Vec<_>>(), self.wanted(service));
+                if let Some(service) = &self.service_to_check_after_writes {
+                    let listed: BTreeSet<_> = self.published_endpoints(service).into_iter().collect();
+                    assert_eq!(listed.into_iter().collect::<Vec<_>>(), self.expected_endpoints(service));
                 }
             }
             Request::Slices(response) => {
                 let found: Vec<SliceWire> = self.slices_of(&key.name).cloned().collect();
-                if self.vanish_during_read {
+                if self.delete_during_read {
                     for slice in &found {
-                        self.foreign_delete(&slice.metadata.name);
+                        self.foreign_delete_slice(&slice.metadata.name);
                     }
                 }
                 response.send(Ok(found)).unwrap();
             }
             Request::Endpoints(response) => {
                 let found = self.endpoints.get(&*key.name).cloned();
-                if self.vanish_during_read && found.is_some() {
+                if self.delete_during_read && found.is_some() {
                     self.foreign_delete_endpoints(&key.name);
                 }
                 response.send(found.ok_or_else(|| RequestError::NotFound(key.name.to_string()))).unwrap();

@@ -4,13 +4,13 @@ use rstest::rstest;
 use service_client::keys;
 use service_client::objects::{EndpointWire, RefWire, SliceWire};
 
-use super::objects::{annotation, bare, endpoints, only_slice, served, touch};
+use super::objects::{annotation, endpoints, only_slice, service_without_selector, sim_with_two_pods, touch};
 use super::server::{Sim, named_port, pod, service, with_ports};
 
-/// Edits the only slice of a Service as another client. If `content` is true, the slice's generation is incremented.
-fn edit(sim: &mut Sim, service: &str, content: bool, change: impl FnOnce(&mut SliceWire)) -> String {
+/// Edits the only slice of a Service as another client. If `changes_content` is true, the slice's generation is incremented.
+fn edit(sim: &mut Sim, service: &str, changes_content: bool, change: impl FnOnce(&mut SliceWire)) -> String {
     let mut slice = only_slice(sim, service).clone();
-    slice.metadata.generation += i64::from(content);
+    slice.metadata.generation += i64::from(changes_content);
     change(&mut slice);
     let name = slice.metadata.name.clone();
     sim.foreign_slice(slice);
@@ -19,13 +19,13 @@ fn edit(sim: &mut Sim, service: &str, content: bool, change: impl FnOnce(&mut Sl
 
 #[test]
 fn a_slice_without_owner_is_replaced() {
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     let name = edit(&mut sim, "web", false, |s| s.metadata.owner_references.clear());
     assert_eq!(sim.settle(), 2);
     assert_ne!(only_slice(&sim, "web").metadata.name, name);
 
     // The slice is also replaced if its labels are wrong too.
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     let name = edit(&mut sim, "web", true, |s| {
         s.metadata.owner_references.clear();
         s.metadata.labels.0.push((keys::HEADLESS.into(), String::new()));
@@ -34,7 +34,7 @@ fn a_slice_without_owner_is_replaced() {
     assert_ne!(only_slice(&sim, "web").metadata.name, name);
 
     // A change of metadata alone also triggers a reconcile if this process has only listed the slice and never written it.
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     sim.restart();
     assert_eq!(sim.settle(), 0);
     let name = edit(&mut sim, "web", false, |s| s.metadata.owner_references.clear());
@@ -44,7 +44,7 @@ fn a_slice_without_owner_is_replaced() {
 
 #[test]
 fn a_slice_with_another_manager_is_replaced_even_after_a_restart() {
-    let give = |sim: &mut Sim| {
+    let change_manager = |sim: &mut Sim| {
         edit(sim, "web", true, |slice| {
             for (key, value) in &mut slice.metadata.labels.0 {
                 if key == keys::MANAGED_BY {
@@ -53,14 +53,14 @@ fn a_slice_with_another_manager_is_replaced_even_after_a_restart() {
             }
         })
     };
-    let mut sim = served();
-    give(&mut sim);
+    let mut sim = sim_with_two_pods();
+    change_manager(&mut sim);
     assert_eq!(sim.settle(), 1);
     assert_eq!(sim.slices_of("web").count(), 2);
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     sim.restart();
     sim.settle();
-    give(&mut sim);
+    change_manager(&mut sim);
     assert_eq!(sim.settle(), 1);
     assert_eq!(sim.slices_of("web").count(), 2);
 }
@@ -68,13 +68,13 @@ fn a_slice_with_another_manager_is_replaced_even_after_a_restart() {
 #[test]
 fn a_deleted_slice_is_recreated_even_after_a_restart() {
     for restarted in [false, true] {
-        let mut sim = served();
+        let mut sim = sim_with_two_pods();
         if restarted {
             sim.restart();
             assert_eq!(sim.settle(), 0);
         }
         let name = only_slice(&sim, "web").metadata.name.clone();
-        sim.foreign_delete(&name);
+        sim.foreign_delete_slice(&name);
         assert_eq!(sim.settle(), 1);
         assert_eq!(sim.in_slices("web"), ["10.1.0.1", "10.1.0.2"]);
     }
@@ -82,7 +82,7 @@ fn a_deleted_slice_is_recreated_even_after_a_restart() {
 
 #[test]
 fn a_slice_that_only_gains_endpoints_keeps_its_labels() {
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     sim.change_service("web", |service| service.spec.cluster_ip = "None".into());
     sim.settle();
     let headless = |sim: &Sim| label_of(only_slice(sim, "web"), keys::HEADLESS);
@@ -106,10 +106,10 @@ fn label_of(slice: &SliceWire, key: &str) -> Option<String> {
 
 #[test]
 fn an_update_of_hints_changes_no_other_field() {
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     let version = |slice: &SliceWire, ip: &str| {
-        let is_there = |endpoint: &&EndpointWire| endpoint.addresses == [ip.to_owned()];
-        let endpoint = slice.endpoints.iter().find(is_there);
+        let has_address = |endpoint: &&EndpointWire| endpoint.addresses == [ip.to_owned()];
+        let endpoint = slice.endpoints.iter().find(has_address);
         endpoint.unwrap().target_ref.as_ref().unwrap().resource_version.clone()
     };
     edit(&mut sim, "web", true, |slice| {
@@ -184,7 +184,7 @@ fn the_resource_version_in_a_target_ref_is_ignored() {
     touch(&mut sim, "web");
     assert_eq!(sim.settle(), 0);
 
-    sim.service(bare("custom"));
+    sim.service(service_without_selector("custom"));
     let mut custom = endpoints("custom", &["10.1.0.9"]);
     let target = RefWire {
         kind: Some("Pod".into()),
@@ -203,18 +203,18 @@ fn the_resource_version_in_a_target_ref_is_ignored() {
 #[rstest]
 #[case::to_another_service(Some("other"))]
 #[case::to_none(None)]
-fn a_slice_is_replaced_if_its_service_label_changes(#[case] given: Option<&str>) {
+fn a_slice_is_replaced_if_its_service_label_changes(#[case] new_service: Option<&str>) {
     let mut sim = Sim::new(100);
     sim.service(service("web", "web"));
     sim.pod(pod("p1", "web", "10.1.0.1"));
-    sim.service(bare("custom"));
+    sim.service(service_without_selector("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
     for (name, address) in [("web", "10.1.0.1"), ("custom", "10.1.0.9")] {
         let mut edited = only_slice(&sim, name).clone();
         edited.metadata.labels.0.retain(|(key, _)| key != keys::SERVICE_NAME);
-        let given = given.map(|service| (keys::SERVICE_NAME.to_owned(), service.to_owned()));
-        edited.metadata.labels.0.extend(given);
+        let new_service = new_service.map(|service| (keys::SERVICE_NAME.to_owned(), service.to_owned()));
+        edited.metadata.labels.0.extend(new_service);
         sim.foreign_slice(edited);
         sim.settle();
         let slice = only_slice(&sim, name);
@@ -236,28 +236,30 @@ fn a_deleted_slice_with_a_finalizer_does_not_block_updates() {
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.service(service("web", "web"));
     sim.settle();
-    let held = deleted(&mut sim, "web");
+    let terminating_slice = deleted(&mut sim, "web");
     sim.settle();
     sim.pod(pod("p2", "web", "10.1.0.2"));
     sim.set_ready("p1", false);
     sim.settle();
-    let alive: Vec<&SliceWire> = sim.slices_of("web").filter(|s| s.metadata.name != held).collect();
+    let alive: Vec<&SliceWire> =
+        sim.slices_of("web").filter(|s| s.metadata.name != terminating_slice).collect();
     assert_eq!(alive.len(), 1);
     let readiness: Vec<_> =
         alive[0].endpoints.iter().map(|e| (e.addresses[0].as_str(), e.conditions.ready)).collect();
     assert_eq!(readiness, [("10.1.0.1", Some(false)), ("10.1.0.2", Some(true))]);
-    sim.foreign_delete(&held);
+    sim.foreign_delete_slice(&terminating_slice);
     assert_eq!(sim.settle(), 0);
 
-    sim.service(bare("custom"));
+    sim.service(service_without_selector("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
-    let held = deleted(&mut sim, "custom");
+    let terminating_slice = deleted(&mut sim, "custom");
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.8"]));
     sim.settle();
-    let alive: Vec<&SliceWire> = sim.slices_of("custom").filter(|s| s.metadata.name != held).collect();
+    let alive: Vec<&SliceWire> =
+        sim.slices_of("custom").filter(|s| s.metadata.name != terminating_slice).collect();
     assert_eq!((alive.len(), alive[0].endpoints[0].addresses[0].as_str()), (1, "10.1.0.8"));
-    sim.foreign_delete(&held);
+    sim.foreign_delete_slice(&terminating_slice);
     assert_eq!(sim.settle(), 0);
 }
 

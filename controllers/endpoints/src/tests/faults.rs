@@ -5,7 +5,7 @@ use service_client::api::Verb;
 use service_client::keys;
 use service_client::objects::MetaWire;
 
-use super::objects::{annotation, bare, endpoints, only_slice, served};
+use super::objects::{annotation, endpoints, only_slice, service_without_selector, sim_with_two_pods};
 use super::server::{Sim, WriteOutcome, named_port, pod, service, with_ports};
 
 fn outcome() -> impl Strategy<Value = WriteOutcome> {
@@ -25,13 +25,13 @@ proptest! {
     fn slices_converge_after_failed_writes_and_interrupted_watches(
         write_outcomes in prop::collection::vec(outcome(), 0..30),
         slow in any::<bool>(),
-        cuts in prop::collection::vec(any::<bool>(), 6),
+        interruptions in prop::collection::vec(any::<bool>(), 6),
     ) {
         let mut sim = Sim::new(3);
         sim.slow_watch = slow;
         sim.write_outcomes = write_outcomes;
         sim.service(service("web", "web"));
-        for (step, cut) in (0_u8..).zip(&cuts) {
+        for (step, is_interrupted) in (0_u8..).zip(&interruptions) {
             for i in 0..4 {
                 sim.pod(pod(&format!("p{step}-{i}"), "web", &format!("10.0.{step}.{i}")));
             }
@@ -40,8 +40,8 @@ proptest! {
                 sim.set_ready(&format!("p{}-2", step - 2), step % 2 == 0);
             }
             sim.settle();
-            if *cut {
-                sim.cut_watch();
+            if *is_interrupted {
+                sim.interrupt_watches();
             } else {
                 sim.catch_up();
             }
@@ -51,7 +51,7 @@ proptest! {
         sim.settle();
         sim.catch_up();
         sim.settle();
-        prop_assert_eq!(sim.listed("web"), sim.wanted("web"));
+        prop_assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"));
         prop_assert!(sim.slices.values().all(|s| s.endpoints.len() <= 3));
         sim.restart();
         prop_assert_eq!(sim.settle(), 0);
@@ -68,7 +68,7 @@ fn a_slow_watch_does_not_duplicate_slices() {
         sim.settle();
     }
     assert_eq!(sim.slices.len(), 1);
-    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"));
     let writes = sim.writes.clone();
     sim.catch_up();
     sim.settle();
@@ -101,12 +101,12 @@ fn check_restore(writes_after: bool) {
     }
     sim.service(service("web", "web"));
     sim.settle();
-    let kept = sim.saved();
+    let kept = sim.backup();
     sim.set_ready("p1", false);
     sim.settle();
     sim.restore(&kept);
     sim.settle();
-    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"));
     if writes_after {
         sim.set_ready("p2", false);
         sim.settle();
@@ -125,10 +125,10 @@ fn a_watch_event_during_a_read_overrides_the_response() {
     sim.settle();
     // The writes are stored but their responses are lost, so the reads that follow find the objects up to date.
     sim.write_outcomes = vec![WriteOutcome::Lost, WriteOutcome::Lost];
-    sim.vanish_during_read = true;
+    sim.delete_during_read = true;
     sim.set_ready("p", false);
     sim.settle();
-    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"));
     assert!(sim.endpoints.contains_key("web"), "Endpoints deleted during the read are recreated");
     sim.restart();
     assert_eq!(sim.settle(), 0);
@@ -163,16 +163,16 @@ fn a_deleted_slice_that_reappears_is_deleted_again() {
     sim.foreign_slice(extra.clone());
     sim.settle();
     assert_eq!(sim.slices.len(), 1);
-    let lasting = sim.slices.keys().next().unwrap().clone();
-    assert_ne!(lasting, "extra");
+    let remaining_slice = sim.slices.keys().next().unwrap().clone();
+    assert_ne!(remaining_slice, "extra");
     sim.slices.insert("extra".into(), extra);
-    sim.cut_watch();
+    sim.interrupt_watches();
     sim.settle();
-    assert_eq!(sim.slices.keys().collect::<Vec<_>>(), [&lasting]);
+    assert_eq!(sim.slices.keys().collect::<Vec<_>>(), [&remaining_slice]);
 }
 
 #[test]
-fn a_read_resolves_conflicts_that_the_watch_cannot() {
+fn a_conflict_is_resolved_by_a_read_if_the_watch_misses_the_new_version() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p", "web", "10.0.0.1"));
     sim.service(service("web", "web"));
@@ -187,24 +187,24 @@ fn a_read_resolves_conflicts_that_the_watch_cannot() {
     }
     sim.set_ready("p", false);
     sim.settle();
-    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"));
 }
 
 #[test]
 fn a_list_replaces_the_cache_although_its_objects_are_older() {
-    let mut sim = served();
-    let (slices, endpoints, _) = sim.saved();
+    let mut sim = sim_with_two_pods();
+    let (slices, endpoints, _) = sim.backup();
     sim.set_ready("p2", false);
     sim.settle();
     // Restore the old objects, but raise the server's resource version, as etcd's `--bump-revision` does.
     sim.restore(&(slices, endpoints, 1000));
     assert_eq!(sim.settle(), 2);
-    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"));
     assert_eq!(sim.endpoints["web"].subsets[0].not_ready_addresses.len(), 1);
 }
 
 #[rstest::rstest]
-fn what_admission_adds_survives_the_next_update(#[values(false, true)] slow_watch: bool) {
+fn an_update_keeps_the_metadata_that_admission_added(#[values(false, true)] slow_watch: bool) {
     let mut sim = Sim::new(100);
     sim.slow_watch = slow_watch;
     sim.admit = |verb, metadata: &mut MetaWire| {
@@ -231,11 +231,11 @@ fn while_creates_are_rejected(sim: &mut Sim) {
 
 #[test]
 fn a_restored_slice_stays_until_its_replacement_is_stored() {
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     let mut restored = only_slice(&sim, "web").clone();
     restored.metadata.owner_references.clear();
     sim.foreign_slice(restored);
-    sim.always_complete = Some("web".into());
+    sim.service_to_check_after_writes = Some("web".into());
     while_creates_are_rejected(&mut sim);
     assert_eq!(sim.settle(), 2);
 }
@@ -248,7 +248,7 @@ fn an_endpoint_stays_in_its_slice_until_its_new_slice_is_stored() {
     }
     sim.service(service("web", "web"));
     sim.settle();
-    sim.always_complete = Some("web".into());
+    sim.service_to_check_after_writes = Some("web".into());
     sim.change_service("web", |service| service.spec.ports = vec![named_port("", 80, "http")]);
     while_creates_are_rejected(&mut sim);
     sim.settle();
@@ -264,7 +264,7 @@ fn a_rejected_create_does_not_keep_an_unready_pod_in_service() {
     sim.pod(pod("p2", "web", "10.0.0.2"));
     sim.set_ready("p1", false);
     while_creates_are_rejected(&mut sim);
-    assert_eq!(sim.listed("web"), [("p1".into(), "10.0.0.1".into(), false)]);
+    assert_eq!(sim.published_endpoints("web"), [("p1".into(), "10.0.0.1".into(), false)]);
 }
 
 fn manager(sim: &Sim) -> &str {
@@ -273,8 +273,8 @@ fn manager(sim: &Sim) -> &str {
 }
 
 #[test]
-fn slices_outlive_a_removed_selector_until_the_mirror_is_stored() {
-    let mut sim = served();
+fn removing_the_selector_keeps_the_slices_until_the_mirror_is_stored() {
+    let mut sim = sim_with_two_pods();
     sim.change_service("web", |service| service.spec.selector = None);
     sim.foreign_endpoints(endpoints("web", &["192.0.2.1"]));
     while_creates_are_rejected(&mut sim);
@@ -284,9 +284,9 @@ fn slices_outlive_a_removed_selector_until_the_mirror_is_stored() {
 }
 
 #[test]
-fn a_mirror_outlives_an_added_selector_until_the_slices_are_stored() {
+fn adding_a_selector_keeps_the_mirror_until_the_slices_are_stored() {
     let mut sim = Sim::new(100);
-    sim.service(bare("web"));
+    sim.service(service_without_selector("web"));
     sim.foreign_endpoints(endpoints("web", &["10.0.0.1"]));
     sim.settle();
     sim.service(service("web", "web"));
@@ -298,12 +298,12 @@ fn a_mirror_outlives_an_added_selector_until_the_slices_are_stored() {
 
 #[rstest::rstest]
 fn the_state_of_a_deleted_service_is_dropped(#[values(false, true)] slow_watch: bool) {
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     sim.slow_watch = slow_watch;
     sim.set_ready("p1", false);
     sim.settle();
     sim.service_deleted("web");
-    sim.foreign_delete(&only_slice(&sim, "web").metadata.name.clone());
+    sim.foreign_delete_slice(&only_slice(&sim, "web").metadata.name.clone());
     sim.settle();
     sim.catch_up();
     sim.settle();

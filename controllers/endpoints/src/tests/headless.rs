@@ -7,7 +7,7 @@ use service_client::objects::MetaWire;
 use super::objects::only_slice;
 use super::server::{Sim, pod, service};
 
-fn serve(cluster_ip: &str, has_pod: bool) -> Sim {
+fn sim_with_service(cluster_ip: &str, has_pod: bool) -> Sim {
     let mut sim = Sim::new(100);
     if has_pod {
         sim.pod(pod("p1", "web", "10.1.0.1"));
@@ -32,7 +32,7 @@ fn set_label(metadata: &mut MetaWire, is_labelled: bool) {
 
 #[rstest]
 fn a_service_that_waits_for_its_cluster_ip_is_not_labelled(#[values(true, false)] has_pod: bool) {
-    let mut sim = serve("", has_pod);
+    let mut sim = sim_with_service("", has_pod);
     assert_eq!(labelled(&sim), [false, false]);
 
     sim.change_service("web", |service| service.spec.cluster_ip = "10.96.0.7".into());
@@ -46,7 +46,7 @@ fn a_wrong_label_is_repaired(
     #[values(true, false)] is_found_at_start: bool,
 ) {
     let is_headless = cluster_ip == "None";
-    let mut sim = serve(cluster_ip, has_pod);
+    let mut sim = sim_with_service(cluster_ip, has_pod);
     let (mut slice, mut endpoints) = (only_slice(&sim, "web").clone(), sim.endpoints["web"].clone());
     let name = slice.metadata.name.clone();
     set_label(&mut slice.metadata, !is_headless);

@@ -72,7 +72,7 @@ fn apply(sim: &mut Sim, op: &Op) {
         }),
         Op::Delete(i) => {
             if let Some(name) = slice(sim, *i) {
-                sim.foreign_delete(&name);
+                sim.foreign_delete_slice(&name);
             }
         }
         Op::Empty(i) => {
@@ -99,7 +99,11 @@ fn apply(sim: &mut Sim, op: &Op) {
 
 fn check(sim: &mut Sim, max: usize) {
     sim.settle();
-    assert_eq!(sim.listed("web"), sim.wanted("web"), "each pod appears once, with its current state");
+    assert_eq!(
+        sim.published_endpoints("web"),
+        sim.expected_endpoints("web"),
+        "each pod appears once, with its current state"
+    );
     assert!(sim.slices.values().all(|s| s.endpoints.len() <= max), "no slice above the limit");
     assert!(sim.slices_of("web").count() > 0, "a Service without endpoints has a placeholder");
     let empty = sim.slices.values().filter(|s| s.endpoints.is_empty() && s.ports.is_empty()).count();

@@ -39,7 +39,7 @@ proptest! {
     #[test]
     fn the_pod_index_matches_a_linear_search(ops in prop::collection::vec(op(), 1..60)) {
         let mut shared = Interners::default();
-        let mut population = PodIndex::default();
+        let mut pod_index = PodIndex::default();
         let mut pods: Vec<Option<Labels>> = vec![None; 8];
         let mut selectors: Vec<Option<Labels>> = vec![None; 4];
         for op in ops {
@@ -49,15 +49,15 @@ proptest! {
                     let labels: Labels = pairs.into_iter().collect();
                     let (new, _) = Pod::read(&pod(&format!("p{i}"), "", "10.0.0.1"), &mut shared);
                     pods[usize::from(i)] = Some(labels.clone());
-                    population.apply(new, &labels).services.iter().map(|(s, _)| s.to_string()).collect()
+                    pod_index.apply(new, &labels).services.iter().map(|(s, _)| s.to_string()).collect()
                 }
                 Op::Gone(i) => {
                     pods[usize::from(i)] = None;
-                    population.remove(&format!("p{i}")).services.iter().map(|(s, _)| s.to_string()).collect()
+                    pod_index.remove(&format!("p{i}")).services.iter().map(|(s, _)| s.to_string()).collect()
                 }
                 Op::Select(i, pairs) => {
                     let selector: Option<Labels> = pairs.map(|p| p.into_iter().collect());
-                    population.select(&format!("s{i}").into(), selector.as_ref());
+                    pod_index.select(&format!("s{i}").into(), selector.as_ref());
                     selectors[usize::from(i)] = selector;
                     (0..4).map(|i| format!("s{i}")).collect()
                 }
@@ -65,12 +65,12 @@ proptest! {
             let after = linear_search(&pods, &selectors);
             for i in 0..4 {
                 let name = format!("s{i}");
-                let found: BTreeSet<String> = population.pods_of(&name).map(|p| p.name.to_string()).collect();
+                let found: BTreeSet<String> = pod_index.pods_of(&name).map(|p| p.name.to_string()).collect();
                 prop_assert_eq!(&found, &after[i]);
-                prop_assert_eq!(population.count(&name), found.len());
+                prop_assert_eq!(pod_index.count(&name), found.len());
                 for p in 0..8 {
                     let pod = format!("p{p}");
-                    prop_assert_eq!(population.pod_of(&name, &pod).is_some(), found.contains(&pod));
+                    prop_assert_eq!(pod_index.pod_of(&name, &pod).is_some(), found.contains(&pod));
                 }
                 if before[i] != after[i] {
                     prop_assert!(notified.contains(&name), "{} was not notified", name);
@@ -83,8 +83,8 @@ proptest! {
 fn linear_search(pods: &[Option<Labels>], selectors: &[Option<Labels>]) -> Vec<BTreeSet<String>> {
     let matching = |selector: &Option<Labels>| {
         let Some(selector) = selector else { return BTreeSet::new() };
-        let hit = |labels: &Option<Labels>| labels.as_ref().is_some_and(|l| l.contain_all(selector));
-        pods.iter().enumerate().filter(|(_, l)| hit(l)).map(|(i, _)| format!("p{i}")).collect()
+        let is_selected = |labels: &Option<Labels>| labels.as_ref().is_some_and(|l| l.contain_all(selector));
+        pods.iter().enumerate().filter(|(_, l)| is_selected(l)).map(|(i, _)| format!("p{i}")).collect()
     };
     selectors.iter().map(matching).collect()
 }

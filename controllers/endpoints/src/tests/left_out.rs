@@ -4,14 +4,14 @@ use service_client::objects::PodWire;
 
 use super::server::{Sim, node, pod, service};
 
-fn on(node: &str, mut pod: PodWire) -> PodWire {
+fn on_node(node: &str, mut pod: PodWire) -> PodWire {
     pod.spec.node_name = node.into();
     pod
 }
 
 fn take_warnings(sim: &mut Sim) -> Vec<String> {
     sim.settle();
-    std::mem::take(&mut sim.notes)
+    std::mem::take(&mut sim.events)
         .into_iter()
         .filter(|note| {
             note.warning
@@ -25,7 +25,7 @@ fn take_warnings(sim: &mut Sim) -> Vec<String> {
 fn a_pod_whose_node_does_not_exist_is_reported_once() {
     let mut sim = Sim::new(100);
     sim.pod(pod("here", "web", "10.1.0.1"));
-    sim.pod(on("gone", pod("lost", "web", "10.1.0.2")));
+    sim.pod(on_node("gone", pod("lost", "web", "10.1.0.2")));
     sim.service(service("web", "web"));
     assert_eq!(
         take_warnings(&mut sim),
@@ -43,7 +43,7 @@ fn a_pod_whose_node_does_not_exist_is_reported_once() {
     assert_eq!(take_warnings(&mut sim), Vec::<String>::new());
 
     // A second pod on the missing Node gets a new Event, which names only that pod.
-    sim.pod(on("gone", pod("lost-too", "web", "10.1.0.3")));
+    sim.pod(on_node("gone", pod("lost-too", "web", "10.1.0.3")));
     let warnings = take_warnings(&mut sim);
     assert_eq!(warnings.len(), 1);
     assert!(warnings[0].contains("skipping Pod lost-too for"), "{warnings:?}");
@@ -66,7 +66,7 @@ fn a_pod_whose_node_does_not_exist_is_reported_once() {
 #[test]
 fn a_pod_without_a_node_is_reported() {
     let mut sim = Sim::new(100);
-    sim.pod(on("", pod("unbound", "web", "10.1.0.1")));
+    sim.pod(on_node("", pod("unbound", "web", "10.1.0.1")));
     sim.service(service("web", "web"));
     let warnings = take_warnings(&mut sim);
     assert_eq!(warnings.len(), 1);
@@ -79,7 +79,7 @@ fn a_pod_without_a_node_is_reported() {
 #[test]
 fn publish_not_ready_addresses_includes_pods_whose_node_does_not_exist() {
     let mut sim = Sim::new(100);
-    sim.pod(on("gone", pod("lost", "web", "10.1.0.2")));
+    sim.pod(on_node("gone", pod("lost", "web", "10.1.0.2")));
     let mut all = service("web", "web");
     all.spec.publish_not_ready_addresses = true;
     sim.service(all);
@@ -112,10 +112,10 @@ fn a_pod_without_a_node_is_left_out_and_does_not_block_other_pods() {
 }
 
 #[test]
-fn a_pod_of_a_node_that_does_not_exist_is_in_neither_object() {
+fn a_pod_on_a_missing_node_is_left_out_of_slices_and_endpoints() {
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
-    sim.pod(on("ghost", pod("p2", "web", "10.1.0.2")));
+    sim.pod(on_node("ghost", pod("p2", "web", "10.1.0.2")));
     sim.service(service("web", "web"));
     sim.settle();
     assert_eq!(
@@ -138,7 +138,7 @@ fn hints_that_proxies_ignore_are_reported_once() {
         sim.pod(pod(&format!("p{i}"), "web", &format!("10.1.0.{i}")));
     }
     sim.node(node("bare", None));
-    sim.pod(on("bare", pod("odd", "web", "10.1.0.99")));
+    sim.pod(on_node("bare", pod("odd", "web", "10.1.0.99")));
     let mut close = service("web", "web");
     close.spec.traffic_distribution = Some("PreferClose".into());
     sim.service(close);

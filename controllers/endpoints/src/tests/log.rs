@@ -6,7 +6,7 @@ use service_controllers_runtime::report::metrics::Metrics;
 use service_controllers_runtime::report::reconcile::Listeners;
 use service_controllers_runtime::report::trigger::Trigger;
 
-use super::objects::served;
+use super::objects::sim_with_two_pods;
 use super::server::{WriteOutcome, pod};
 use crate::slices::unlogged_changes;
 
@@ -15,11 +15,11 @@ fn key() -> Key {
 }
 
 #[test]
-fn unlogged_changes_names_a_failed_write_once_if_it_was_stored() {
+fn unlogged_changes_reports_a_failed_write_once_if_it_was_stored() {
     for (outcome, expected) in
         [(WriteOutcome::Lost, Some("p1 (ready -> not ready) at 10.1.0.1")), (WriteOutcome::Timeout, None)]
     {
-        let mut sim = served();
+        let mut sim = sim_with_two_pods();
         sim.set_ready("p1", false);
         sim.write_outcomes.push(outcome);
         sim.reconcile(&key());
@@ -33,8 +33,8 @@ fn unlogged_changes_names_a_failed_write_once_if_it_was_stored() {
 }
 
 #[test]
-fn waiting_pods_names_each_reason_once_in_an_outage() {
-    let mut sim = served();
+fn waiting_pods_reports_each_reason_once_per_outage() {
+    let mut sim = sim_with_two_pods();
     for name in ["p3", "p4"] {
         let mut pending = pod(name, "web", "");
         pending.status.conditions.clear();

@@ -4,14 +4,14 @@ use service_client::keys;
 use service_client::objects::{AddressWire, RefWire};
 use service_controllers_runtime::{controller::Controller, controller::Key, reconcile::pacing::Urgency};
 
-use super::objects::{bare, endpoints, only_slice};
+use super::objects::{endpoints, only_slice, service_without_selector};
 use super::server::Sim;
 use crate::mirroring::plan::plan;
 
 #[test]
 fn a_mirror_copies_the_resource_version_in_a_target_ref() {
     let mut sim = Sim::new(100);
-    sim.service(bare("custom"));
+    sim.service(service_without_selector("custom"));
     let mut custom = endpoints("custom", &["10.1.0.9"]);
     custom.subsets[0].addresses[0].target_ref = Some(RefWire {
         kind: Some("Pod".into()),
@@ -29,25 +29,25 @@ fn a_mirror_copies_the_resource_version_in_a_target_ref() {
 #[test]
 fn custom_endpoints_are_mirrored_immediately_and_repairs_are_debounced() {
     let mut sim = Sim::new(100);
-    sim.service(bare("custom"));
+    sim.service(service_without_selector("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
-    let paces = |sim: &mut Sim| -> Vec<Urgency> {
-        let wakes = sim.take_work().into_iter();
-        wakes.filter(|(key, _)| key.controller == Controller::Mirrors).map(|(_, pace)| pace).collect()
+    let urgencies = |sim: &mut Sim| -> Vec<Urgency> {
+        let work = sim.take_work().into_iter();
+        work.filter(|(key, _)| key.controller == Controller::Mirrors).map(|(_, urgency)| urgency).collect()
     };
-    assert_eq!(paces(&mut sim).last(), Some(&Urgency::Now));
+    assert_eq!(urgencies(&mut sim).last(), Some(&Urgency::Now));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.8"]));
     sim.settle();
     let mut edited = only_slice(&sim, "custom").clone();
     edited.endpoints.clear();
     sim.foreign_slice(edited);
-    assert_eq!(paces(&mut sim), [Urgency::Settle]);
+    assert_eq!(urgencies(&mut sim), [Urgency::Settle]);
 }
 
 #[test]
 fn a_label_that_the_endpoints_do_not_have_is_removed_from_the_mirror() {
     let mut sim = Sim::new(100);
-    sim.service(bare("custom"));
+    sim.service(service_without_selector("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
     let original = only_slice(&sim, "custom").metadata.labels.clone();
@@ -61,7 +61,7 @@ fn a_label_that_the_endpoints_do_not_have_is_removed_from_the_mirror() {
 #[test]
 fn recreated_endpoints_adopt_the_existing_mirror() {
     let mut sim = Sim::new(100);
-    sim.service(bare("custom"));
+    sim.service(service_without_selector("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
     let name = only_slice(&sim, "custom").metadata.name.clone();
@@ -89,7 +89,7 @@ fn an_endpoint_is_identified_by_its_address_hostname_and_target() {
     ];
     for (what, change, counted) in changes {
         let mut sim = Sim::new(100);
-        sim.service(bare("custom"));
+        sim.service(service_without_selector("custom"));
         let mut custom = endpoints("custom", &["10.1.0.9", "10.1.0.10"]);
         let address = &mut custom.subsets[0].addresses[0];
         address.hostname = "db-0".into();

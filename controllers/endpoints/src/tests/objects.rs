@@ -8,7 +8,7 @@ use service_client::objects::{
 use super::server::{Sim, pod, service};
 
 /// A Service without a selector.
-pub(crate) fn bare(name: &str) -> ServiceWire {
+pub(crate) fn service_without_selector(name: &str) -> ServiceWire {
     let mut service = service(name, "");
     service.spec.selector = None;
     service
@@ -60,7 +60,7 @@ pub(crate) fn touch(sim: &mut Sim, name: &str) {
 }
 
 /// A Service with two pods, whose slice and Endpoints have been written.
-pub(crate) fn served() -> Sim {
+pub(crate) fn sim_with_two_pods() -> Sim {
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.pod(pod("p2", "web", "10.1.0.2"));
@@ -70,7 +70,7 @@ pub(crate) fn served() -> Sim {
 }
 
 /// The annotation `last-change-trigger-time` of a Service's only slice, and the same annotation of its `Endpoints`.
-pub(crate) fn triggers(sim: &Sim, service: &str) -> [Option<String>; 2] {
+pub(crate) fn trigger_times(sim: &Sim, service: &str) -> [Option<String>; 2] {
     let slice = annotation(&only_slice(sim, service).metadata, keys::TRIGGER_TIME);
     let endpoints = annotation(&sim.endpoints[service].metadata, keys::TRIGGER_TIME);
     [slice.map(str::to_owned), endpoints.map(str::to_owned)]

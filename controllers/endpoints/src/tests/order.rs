@@ -6,13 +6,13 @@ use proptest::test_runner::RngSeed;
 use service_client::keys;
 use service_client::objects::{EndpointsWire, MetaWire, SliceWire};
 
-use super::objects::{bare, endpoints, only_slice, served};
+use super::objects::{endpoints, only_slice, service_without_selector, sim_with_two_pods};
 use super::server::{Sim, WriteOutcome, node, pod, service};
 
 const SERVICES: [&str; 2] = ["web", "db"];
 
 #[derive(Clone, Copy, Debug)]
-enum Shape {
+enum ServiceVariant {
     Selector,
     PreferClose,
     TopologyMode,
@@ -23,7 +23,7 @@ enum Shape {
 
 #[derive(Clone, Copy, Debug)]
 enum Op {
-    Service(&'static str, Shape),
+    Service(&'static str, ServiceVariant),
     /// Gives the Service a new UID without a delete event. That is how a restored Service appears in a relist.
     ReplaceService(&'static str),
     DeleteService(&'static str),
@@ -58,36 +58,36 @@ enum Op {
 fn op() -> impl Strategy<Value = Op> {
     use prop::sample::select;
     let name = || select(SERVICES.to_vec());
-    let shape = select(vec![
-        Shape::Selector,
-        Shape::PreferClose,
-        Shape::TopologyMode,
-        Shape::NoSelector,
-        Shape::ExternalName,
-        Shape::ExternalNameWithSelector,
+    let variant = select(vec![
+        ServiceVariant::Selector,
+        ServiceVariant::PreferClose,
+        ServiceVariant::TopologyMode,
+        ServiceVariant::NoSelector,
+        ServiceVariant::ExternalName,
+        ServiceVariant::ExternalNameWithSelector,
     ]);
     let manager = select(vec![keys::SLICE_MANAGER, keys::MIRROR_MANAGER, "other.example.test"]);
-    let (few, nodes) = (|| 0..6_usize, || 1..4_usize);
+    let (small_number, nodes) = (|| 0..6_usize, || 1..4_usize);
     prop_oneof![
-        5 => (name(), shape).prop_map(|(name, shape)| Op::Service(name, shape)),
+        5 => (name(), variant).prop_map(|(name, variant)| Op::Service(name, variant)),
         1 => name().prop_map(Op::ReplaceService),
         1 => name().prop_map(Op::DeleteService),
-        6 => (few(), name(), nodes(), any::<bool>()).prop_map(|(id, app, node, ready)| Op::Pod { id, app, node, ready }),
-        1 => few().prop_map(Op::DeletePod),
+        6 => (small_number(), name(), nodes(), any::<bool>()).prop_map(|(id, app, node, ready)| Op::Pod { id, app, node, ready }),
+        1 => small_number().prop_map(Op::DeletePod),
         2 => (nodes(), select(vec![None, Some("zone-a"), Some("zone-b")])).prop_map(|(id, zone)| Op::Node(id, zone)),
         1 => nodes().prop_map(Op::DeleteNode),
-        2 => (name(), few()).prop_map(|(name, host)| Op::UserEndpoints(name, host)),
+        2 => (name(), small_number()).prop_map(|(name, host)| Op::UserEndpoints(name, host)),
         1 => name().prop_map(Op::DeleteEndpoints),
-        1 => few().prop_map(Op::DeleteSlice),
-        1 => few().prop_map(Op::StripOwners),
-        1 => (few(), name()).prop_map(|(choice, name)| Op::Relabel(choice, keys::SERVICE_NAME, name)),
-        1 => (few(), manager).prop_map(|(choice, manager)| Op::Relabel(choice, keys::MANAGED_BY, manager)),
+        1 => small_number().prop_map(Op::DeleteSlice),
+        1 => small_number().prop_map(Op::StripOwners),
+        1 => (small_number(), name()).prop_map(|(choice, name)| Op::Relabel(choice, keys::SERVICE_NAME, name)),
+        1 => (small_number(), manager).prop_map(|(choice, manager)| Op::Relabel(choice, keys::MANAGED_BY, manager)),
         1 => Just(Op::Backup),
-        3 => (few(), any::<bool>()).prop_map(|(choice, owners)| Op::RestoreSlice { choice, owners }),
-        2 => few().prop_map(Op::RestoreEndpoints),
+        3 => (small_number(), any::<bool>()).prop_map(|(choice, owners)| Op::RestoreSlice { choice, owners }),
+        2 => small_number().prop_map(Op::RestoreEndpoints),
         1 => select(vec![WriteOutcome::Lost, WriteOutcome::Timeout, WriteOutcome::Busy]).prop_map(Op::NextWrite),
         5 => Just(Op::DeliverOne),
-        9 => few().prop_map(Op::ReconcileOne),
+        9 => small_number().prop_map(Op::ReconcileOne),
         4 => Just(Op::Pause),
         1 => Just(Op::Relist),
         1 => Just(Op::Restart),
@@ -113,8 +113,8 @@ fn labelled(meta: &MetaWire, key: &str, value: &str) -> bool {
 impl History {
     /// An empty cluster, with the backup of another cluster whose pods no longer exist.
     fn new() -> Self {
-        let mut old = served();
-        old.service(bare("db"));
+        let mut old = sim_with_two_pods();
+        old.service(service_without_selector("db"));
         old.foreign_endpoints(endpoints("db", &["10.1.0.9"]));
         old.settle();
         let rename = |mut slice: SliceWire| {
@@ -136,17 +136,18 @@ impl History {
         self.steps += 1;
         let (sim, uid) = (&mut self.sim, format!("uid-{}", self.steps));
         match op {
-            Op::Service(name, shape) => {
-                let selectorless = matches!(shape, Shape::NoSelector | Shape::ExternalName);
-                let mut new = if selectorless { bare(name) } else { service(name, name) };
+            Op::Service(name, variant) => {
+                let selectorless =
+                    matches!(variant, ServiceVariant::NoSelector | ServiceVariant::ExternalName);
+                let mut new = if selectorless { service_without_selector(name) } else { service(name, name) };
                 new.metadata.uid = sim.services.get(name).map_or(uid, |old| old.metadata.uid.clone());
-                match shape {
-                    Shape::Selector | Shape::NoSelector => {}
-                    Shape::PreferClose => new.spec.traffic_distribution = Some("PreferClose".into()),
-                    Shape::TopologyMode => {
+                match variant {
+                    ServiceVariant::Selector | ServiceVariant::NoSelector => {}
+                    ServiceVariant::PreferClose => new.spec.traffic_distribution = Some("PreferClose".into()),
+                    ServiceVariant::TopologyMode => {
                         new.metadata.annotations.0.push((keys::TOPOLOGY_MODE.into(), "Auto".into()));
                     }
-                    Shape::ExternalName | Shape::ExternalNameWithSelector => {
+                    ServiceVariant::ExternalName | ServiceVariant::ExternalNameWithSelector => {
                         new.spec.r#type = "ExternalName".into();
                     }
                 }
@@ -181,7 +182,7 @@ impl History {
                 sim.endpoints.get(name)?;
                 sim.foreign_delete_endpoints(name);
             }
-            Op::DeleteSlice(choice) => sim.foreign_delete(&pick(sim.slices.keys(), choice)?),
+            Op::DeleteSlice(choice) => sim.foreign_delete_slice(&pick(sim.slices.keys(), choice)?),
             Op::StripOwners(choice) => {
                 let mut slice = pick(sim.slices.values(), choice)?;
                 slice.metadata.owner_references.clear();
@@ -200,7 +201,7 @@ impl History {
             Op::RestoreSlice { choice, owners } => {
                 let mut slice = pick(self.slices.iter(), choice)?;
                 if sim.slices.contains_key(&slice.metadata.name) {
-                    sim.foreign_delete(&slice.metadata.name);
+                    sim.foreign_delete_slice(&slice.metadata.name);
                 }
                 slice.metadata.uid = uid;
                 slice.metadata.owner_references.retain(|_| owners);
@@ -217,15 +218,15 @@ impl History {
             Op::NextWrite(outcome) => sim.write_outcomes.push(outcome),
             Op::DeliverOne => _ = sim.deliver_next(),
             Op::ReconcileOne(choice) => sim.reconcile_one(choice),
-            Op::Pause => self.pause(),
-            Op::Relist => sim.cut_watch(),
+            Op::Pause => self.settle_and_check(),
+            Op::Relist => sim.interrupt_watches(),
             Op::Restart => sim.restart(),
         }
         Some(())
     }
 
     /// Waits until the watches have caught up and the controllers are idle, then checks the result.
-    fn pause(&mut self) {
+    fn settle_and_check(&mut self) {
         self.sim.slow_watch = false;
         self.sim.catch_up();
         self.sim.settle();
@@ -237,7 +238,7 @@ impl History {
         fresh.services.clone_from(&self.sim.services);
         fresh.pods.clone_from(&self.sim.pods);
         fresh.nodes.clone_from(&self.sim.nodes);
-        fresh.restore(&self.sim.saved());
+        fresh.restore(&self.sim.backup());
         // As in upstream, Endpoints without a Service are deleted only at start-up, because a restore from a backup creates the Endpoints
         // before the Service.
         fresh.endpoints.retain(|name, _| self.sim.services.contains_key(name));
@@ -267,7 +268,7 @@ impl History {
             assert!(!sim.endpoints.get(name).is_some_and(from_pods), "ExternalName {name} has Endpoints");
         } else if service.spec.selector.is_some() {
             let pods = sim
-                .wanted(name)
+                .expected_endpoints(name)
                 .into_iter()
                 .filter(|(pod, ..)| sim.nodes.contains_key(&sim.pods[pod].spec.node_name));
             let wanted = sorted(pods.map(|(_, ip, _)| ip).collect());
@@ -282,7 +283,7 @@ fn run(ops: &[Op]) {
     for op in ops {
         history.apply(*op);
     }
-    history.pause();
+    history.settle_and_check();
 }
 
 fn seeded() -> ProptestConfig {
@@ -305,21 +306,21 @@ proptest! {
 }
 
 const POD: Op = Op::Pod { id: 0, app: "web", node: 1, ready: true };
-const WEB: Op = Op::Service("web", Shape::Selector);
+const WEB: Op = Op::Service("web", ServiceVariant::Selector);
 
 #[rstest::rstest]
 #[case::slice_before_service(&[Op::RestoreSlice { choice: 1, owners: false }, Op::Pause, POD, WEB])]
 #[case::mirror_before_endpoints(&[Op::RestoreSlice { choice: 0, owners: false }])]
 #[case::endpoints_replaced_during_a_relist(&[POD, WEB, Op::Pause, Op::RestoreEndpoints(1), Op::Relist])]
 #[case::node_deleted(&[POD, WEB, Op::Pause, Op::DeleteNode(1)])]
-#[case::external_name_without_selector(&[POD, WEB, Op::Pause, Op::Service("web", Shape::ExternalName)])]
-fn known_orders(#[case] ops: &[Op]) {
+#[case::external_name_without_selector(&[POD, WEB, Op::Pause, Op::Service("web", ServiceVariant::ExternalName)])]
+fn selected_event_orders_converge_to_the_state_of_a_fresh_controller(#[case] ops: &[Op]) {
     run(ops);
 }
 
 #[test]
-fn an_orphaning_delete_keeps_the_slice() {
-    let mut sim = served();
+fn deleting_a_service_with_cascade_orphan_keeps_its_slice() {
+    let mut sim = sim_with_two_pods();
     sim.change_service("web", |s| s.metadata.deletion_timestamp = Some("2031-01-01T00:00:00Z".into()));
     let mut slice = only_slice(&sim, "web").clone();
     slice.metadata.owner_references.clear();

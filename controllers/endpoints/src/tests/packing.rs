@@ -117,11 +117,11 @@ fn model(wanted: &BTreeMap<u8, BTreeSet<u8>>, found: &[ExistingSlice]) -> Outcom
     out
 }
 
-fn number(group: u8) -> i32 {
+fn port_number(group: u8) -> i32 {
     8080 + i32::from(group)
 }
 
-fn wire(index: usize, existing: &ExistingSlice) -> SliceWire {
+fn slice_object(index: usize, existing: &ExistingSlice) -> SliceWire {
     let endpoint = |(i, is_current): &(u8, bool)| EndpointWire {
         addresses: vec![format!("10.1.0.{i}")],
         conditions: EndpointConditionsWire {
@@ -158,7 +158,7 @@ fn wire(index: usize, existing: &ExistingSlice) -> SliceWire {
     let port = PortWire {
         name: Some(String::new()),
         protocol: Some("TCP".into()),
-        port: Some(number(existing.group)),
+        port: Some(port_number(existing.group)),
         ..PortWire::default()
     };
     SliceWire {
@@ -181,10 +181,10 @@ fn actual_outcome(pods: &BTreeSet<u8>, found: &[ExistingSlice]) -> Outcome {
     let mut sim = Sim::new(MAX);
     for i in pods {
         let pod = pod(&format!("p{i}"), "web", &format!("10.1.0.{i}"));
-        sim.pod(with_ports(pod, &[("http", number(i % 2), "TCP")]));
+        sim.pod(with_ports(pod, &[("http", port_number(i % 2), "TCP")]));
     }
     for (index, existing) in found.iter().enumerate() {
-        sim.foreign_slice(wire(index, existing));
+        sim.foreign_slice(slice_object(index, existing));
     }
     let mut web = service("web", "web");
     web.spec.ports = vec![named_port("", 80, "http")];

@@ -15,7 +15,7 @@ fn manager(slice: &SliceWire) -> &str {
     labels.iter().find(|(k, _)| k == keys::MANAGED_BY).map_or("", |(_, v)| v.as_str())
 }
 
-fn on(mut pod: PodWire, node: &str) -> PodWire {
+fn on_node(mut pod: PodWire, node: &str) -> PodWire {
     pod.spec.node_name = node.into();
     pod
 }
@@ -33,11 +33,11 @@ fn p02_dropping_the_selector_leaves_one_source_of_truth() {
     sim.remove_pod("s1");
     sim.foreign_endpoints(super::objects::endpoints("sel", &["192.0.2.1"]));
     sim.settle();
-    let naming: Vec<&SliceWire> = sim.slices_of("sel").filter(|s| !s.endpoints.is_empty()).collect();
-    assert_eq!(naming.len(), 1, "one slice names the address: the mirror of an object the user can edit");
-    assert_eq!(manager(naming[0]), keys::MIRROR_MANAGER);
+    let non_empty: Vec<&SliceWire> = sim.slices_of("sel").filter(|s| !s.endpoints.is_empty()).collect();
+    assert_eq!(non_empty.len(), 1, "one slice names the address: the mirror of an object the user can edit");
+    assert_eq!(manager(non_empty[0]), keys::MIRROR_MANAGER);
     assert_eq!(sim.slices_of("sel").count(), 1);
-    let reported: Vec<_> = sim.notes.iter().filter(|n| n.reason == "SelectorRemoved").collect();
+    let reported: Vec<_> = sim.events.iter().filter(|n| n.reason == "SelectorRemoved").collect();
     assert_eq!(reported.len(), 1);
     assert!(reported[0].message.contains("mirrored"), "{}", reported[0].message);
 
@@ -82,7 +82,7 @@ fn an_external_name_has_no_endpoints() {
     sim.change_service("sel", |s| s.spec.r#type = "ExternalName".into());
     sim.settle();
     assert_eq!((sim.slices_of("sel").count(), sim.endpoints.contains_key("sel")), (0, false));
-    assert!(sim.notes.iter().all(|note| note.reason != "SelectorRemoved"));
+    assert!(sim.events.iter().all(|note| note.reason != "SelectorRemoved"));
     sim.remove_pod("s1");
     sim.pod(pod("s2", "sel", "10.1.0.22"));
     assert_eq!(sim.settle(), 0);
@@ -129,14 +129,14 @@ fn p07_a_finished_pod_is_removed_because_its_address_can_be_reused() {
 }
 
 /// A simulation with the Nodes z1, z2 and z3 in the zones A, B and C. `counts` is the number of pods with `app=hint` on each Node.
-fn zones(counts: [u8; 3]) -> Sim {
+fn sim_with_zones(counts: [u8; 3]) -> Sim {
     let mut sim = Sim::new(100);
     sim.node_deleted("n1");
     sim.nodes.clear();
     for (zone, (name, count)) in ["A", "B", "C"].into_iter().zip(["z1", "z2", "z3"].into_iter().zip(counts)) {
         sim.node(node(name, Some(zone)));
         for i in 0..count {
-            sim.pod(on(
+            sim.pod(on_node(
                 pod(&format!("{name}-{i}"), "hint", &format!("10.{}.0.{i}", zone.as_bytes()[0])),
                 name,
             ));
@@ -145,7 +145,7 @@ fn zones(counts: [u8; 3]) -> Sim {
     sim
 }
 
-fn auto(name: &str) -> service_client::objects::ServiceWire {
+fn topology_auto_service(name: &str) -> service_client::objects::ServiceWire {
     let mut service = service(name, "hint");
     service.metadata.annotations = Pairs(vec![(keys::TOPOLOGY_MODE.into(), "Auto".into())]);
     service
@@ -161,16 +161,16 @@ fn hints(sim: &Sim, service: &str) -> (usize, usize) {
 
 #[test]
 fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
-    let mut sim = zones([4, 4, 3]);
+    let mut sim = sim_with_zones([4, 4, 3]);
     let mut td = service("td", "hint");
     td.spec.traffic_distribution = Some("PreferSameZone".into());
     sim.service(td);
-    sim.service(auto("hint"));
+    sim.service(topology_auto_service("hint"));
     sim.settle();
     assert_eq!(hints(&sim, "td"), (11, 11));
     assert_eq!(hints(&sim, "hint"), (0, 0));
     let reason = |sim: &Sim| {
-        sim.notes.iter().filter(|n| &*n.name == "hint").map(|n| n.message.clone()).collect::<Vec<_>>()
+        sim.events.iter().filter(|n| &*n.name == "hint").map(|n| n.message.clone()).collect::<Vec<_>>()
     };
     let reported = reason(&sim);
     assert_eq!(reported.len(), 1);
@@ -185,10 +185,10 @@ fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
         assert!(reported[0].contains(word), "{word} is not in {}", reported[0]);
     }
 
-    sim.pod(on(pod("z3-3", "hint", "10.67.0.3"), "z3"));
+    sim.pod(on_node(pod("z3-3", "hint", "10.67.0.3"), "z3"));
     sim.settle();
     assert_eq!(hints(&sim, "hint"), (12, 12));
-    assert_eq!(sim.notes.iter().filter(|n| n.reason == "TopologyAwareHintsEnabled").count(), 1);
+    assert_eq!(sim.events.iter().filter(|n| n.reason == "TopologyAwareHintsEnabled").count(), 1);
 
     let mut writes = BTreeMap::new();
     for (change, expected) in [
@@ -203,8 +203,8 @@ fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
         ),
     ] {
         let name = change.metadata.name.clone();
-        let whole = sim.nodes[&name].clone();
-        sim.notes.clear();
+        let original = sim.nodes[&name].clone();
+        sim.events.clear();
         sim.node(change);
         writes.insert(format!("{name} away"), sim.settle());
         assert_eq!(hints(&sim, "hint").0, 0);
@@ -217,13 +217,13 @@ fn p08_withheld_hints_are_reported_with_the_cause_and_the_numbers() {
             sim.settle();
         }
         assert_eq!(reason(&sim).len(), 1, "another reconcile does not repeat the Event");
-        sim.node(whole);
+        sim.node(original);
         sim.settle();
         assert_eq!(hints(&sim, "hint"), (12, 12), "hints are restored immediately");
     }
     assert!(writes.values().all(|n| *n <= 2), "one write for each slice: {writes:?}");
 
-    sim.notes.clear();
+    sim.events.clear();
     let names: Vec<String> = sim.pods.keys().skip(2).cloned().collect();
     for name in names {
         sim.remove_pod(&name);
@@ -303,8 +303,8 @@ fn p12_named_target_ports_across_containers_and_pods() {
 
 #[test]
 fn p15_a_zone_label_that_arrives_late() {
-    let mut sim = zones([4, 4, 4]);
-    sim.service(auto("hint"));
+    let mut sim = sim_with_zones([4, 4, 4]);
+    sim.service(topology_auto_service("hint"));
     sim.settle();
     assert_eq!(hints(&sim, "hint"), (12, 12));
     sim.node(node("z5", None));
@@ -318,8 +318,8 @@ fn p15_a_zone_label_that_arrives_late() {
 /// The annotation takes precedence over `trafficDistribution`, and also removes the Node hints that the field had set.
 #[test]
 fn adding_the_topology_annotation_removes_node_hints() {
-    let mut sim = zones([4, 4, 4]);
-    let annotated = auto("hint");
+    let mut sim = sim_with_zones([4, 4, 4]);
+    let annotated = topology_auto_service("hint");
     let mut same_node = annotated.clone();
     same_node.metadata.annotations = service("hint", "hint").metadata.annotations;
     same_node.spec.traffic_distribution = Some("PreferSameNode".into());

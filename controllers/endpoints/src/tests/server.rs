@@ -42,20 +42,20 @@ pub(crate) struct Sim {
     /// Whether the watch delivers events only when the test requests it.
     pub(crate) slow_watch: bool,
     /// A Service whose slices must contain all of its endpoints after each write.
-    pub(crate) always_complete: Option<String>,
+    pub(crate) service_to_check_after_writes: Option<String>,
     /// Simulates admission. The function may change the metadata of a create or an update, or reject the write by returning false.
     pub(crate) admit: fn(Verb, &mut MetaWire) -> bool,
     pub(crate) write_outcomes: Vec<WriteOutcome>,
     /// Whether another client deletes the objects that a read returns, before the response arrives.
-    pub(crate) vanish_during_read: bool,
+    pub(crate) delete_during_read: bool,
     /// The number of rejected writes.
     pub(crate) rejected: usize,
     pub(crate) writes: BTreeMap<(&'static str, &'static str), usize>,
-    pub(crate) notes: Vec<Note>,
+    pub(crate) events: Vec<Note>,
     version: u64,
 }
 
-pub(crate) type Saved = (BTreeMap<String, SliceWire>, BTreeMap<String, EndpointsWire>, u64);
+pub(crate) type Backup = (BTreeMap<String, SliceWire>, BTreeMap<String, EndpointsWire>, u64);
 
 #[derive(Clone, Debug)]
 enum PendingEvent {
@@ -158,7 +158,7 @@ impl Sim {
     pub(crate) fn new(max_per_slice: usize) -> Self {
         let outbox = Arc::<Outbox>::default();
         let mut sim = Self {
-            context: outbox.process(max_per_slice, 1000),
+            context: outbox.new_process(max_per_slice, 1000),
             outbox,
             pods: BTreeMap::new(),
             nodes: BTreeMap::new(),
@@ -167,16 +167,16 @@ impl Sim {
             endpoints: BTreeMap::new(),
             delayed: Vec::new(),
             slow_watch: false,
-            always_complete: None,
+            service_to_check_after_writes: None,
             admit: |_, _| true,
             write_outcomes: Vec::new(),
-            vanish_during_read: false,
+            delete_during_read: false,
             rejected: 0,
             writes: BTreeMap::new(),
-            notes: Vec::new(),
+            events: Vec::new(),
             version: 10,
         };
-        sim.lead();
+        sim.start_controllers();
         sim.node(node("n1", Some("zone-a")));
         sim
     }
@@ -250,7 +250,7 @@ impl Sim {
     }
 
     /// Deletes a slice as another client.
-    pub(crate) fn foreign_delete(&mut self, name: &str) {
+    pub(crate) fn foreign_delete_slice(&mut self, name: &str) {
         let slice = self.slices.remove(name).unwrap();
         self.emit(PendingEvent::SliceGone(slice.metadata));
     }
@@ -264,14 +264,14 @@ impl Sim {
     }
 
     /// Returns a backup of the slices, the Endpoints and the server's resource version.
-    pub(crate) fn saved(&self) -> Saved {
+    pub(crate) fn backup(&self) -> Backup {
         (self.slices.clone(), self.endpoints.clone(), self.version)
     }
 
     /// Restores the server from a backup, which makes the watches relist.
-    pub(crate) fn restore(&mut self, saved: &Saved) {
+    pub(crate) fn restore(&mut self, saved: &Backup) {
         (self.slices, self.endpoints, self.version) = saved.clone();
-        self.cut_watch();
+        self.interrupt_watches();
     }
 
     fn emit(&mut self, event: PendingEvent) {
@@ -307,7 +307,7 @@ impl Sim {
     }
 
     /// Interrupts the watches of slices and Endpoints. Their pending events are lost, and both kinds are relisted.
-    pub(crate) fn cut_watch(&mut self) {
+    pub(crate) fn interrupt_watches(&mut self) {
         self.delayed.clear();
         self.context.update(|state| {
             state.index.list_begins(ObjectKind::Slices);
@@ -321,19 +321,19 @@ impl Sim {
 
     /// Replaces the process by a new one.
     pub(crate) fn restart(&mut self) {
-        self.mirror_at_most(self.context.max_per_subset);
+        self.restart_with_mirror_limit(self.context.max_per_subset);
     }
 
     /// Restarts with this `--mirroring-max-endpoints-per-subset`.
-    pub(crate) fn mirror_at_most(&mut self, addresses: usize) {
-        self.context = self.outbox.process(self.context.max_per_slice, addresses);
-        self.cut_watch();
+    pub(crate) fn restart_with_mirror_limit(&mut self, addresses: usize) {
+        self.context = self.outbox.new_process(self.context.max_per_slice, addresses);
+        self.interrupt_watches();
         self.context.update(|state| {
             self.services.values().for_each(|service| state.apply_service(service));
             self.nodes.values().for_each(|node| state.apply_node(node));
             self.pods.values().for_each(|pod| state.apply_pod(pod));
         });
-        self.lead();
+        self.start_controllers();
     }
 
     pub(super) fn write(&mut self, write: &Write) -> Answer<MetaWire> {
@@ -430,7 +430,7 @@ impl Sim {
     }
 
     /// The pods in the slices of a Service with their addresses and readiness, sorted.
-    pub(crate) fn listed(&self, service: &str) -> Vec<(String, String, bool)> {
+    pub(crate) fn published_endpoints(&self, service: &str) -> Vec<(String, String, bool)> {
         let mut listed: Vec<_> = self
             .slices_of(service)
             .flat_map(|s| &s.endpoints)
@@ -445,7 +445,7 @@ impl Sim {
 
     /// The addresses in the slices of a Service, sorted by the name of the pod.
     pub(crate) fn in_slices(&self, service: &str) -> Vec<String> {
-        self.listed(service).into_iter().map(|(_, ip, _)| ip).collect()
+        self.published_endpoints(service).into_iter().map(|(_, ip, _)| ip).collect()
     }
 
     /// The addresses in the `Endpoints` of a Service, with the ready ones first in each subset. The result is empty if the object does not
@@ -461,8 +461,8 @@ impl Sim {
         self.slices.values().filter(move |s| s.metadata.labels.0.contains(&label))
     }
 
-    /// The expected result of `listed`, computed from the pods of a Service.
-    pub(crate) fn wanted(&self, service: &str) -> Vec<(String, String, bool)> {
+    /// The expected result of `published_endpoints`, computed from the pods of a Service.
+    pub(crate) fn expected_endpoints(&self, service: &str) -> Vec<(String, String, bool)> {
         let Some(service) = self.services.get(service) else { return Vec::new() };
         let Some(selector) = &service.spec.selector else { return Vec::new() };
         let mut wanted: Vec<_> = self

@@ -3,7 +3,7 @@
 use service_client::keys;
 use service_client::objects::AddressWire;
 
-use super::objects::{annotation, bare, endpoints, ready_since, touch, with_ip};
+use super::objects::{annotation, endpoints, ready_since, service_without_selector, touch, with_ip};
 use super::server::{Sim, pod, service, with_ports};
 
 #[test]
@@ -19,8 +19,8 @@ fn addresses_are_truncated_in_lexicographic_order() {
     assert_eq!((kept.len(), kept[0].as_str()), (1000, "10.10.0.1"));
     assert!(!kept.contains(&"10.9.3.99".to_owned()), "the last in this order is left out");
 
-    sim.mirror_at_most(2);
-    sim.service(bare("custom"));
+    sim.restart_with_mirror_limit(2);
+    sim.service(service_without_selector("custom"));
     sim.foreign_endpoints(endpoints("custom", &["192.0.2.9", "192.0.2.100", "192.0.2.10"]));
     sim.settle();
     assert_eq!(sim.in_slices("custom"), ["192.0.2.10", "192.0.2.100"]);
@@ -53,8 +53,9 @@ fn the_over_capacity_annotation_is_set_repaired_and_removed() {
     }
     sim.service(service("web", "web"));
     sim.settle();
-    let mark = |sim: &Sim| annotation(&sim.endpoints["web"].metadata, keys::OVER_CAPACITY).map(str::to_owned);
-    assert_eq!(mark(&sim).as_deref(), Some("truncated"));
+    let over_capacity =
+        |sim: &Sim| annotation(&sim.endpoints["web"].metadata, keys::OVER_CAPACITY).map(str::to_owned);
+    assert_eq!(over_capacity(&sim).as_deref(), Some("truncated"));
     // An earlier version of Kubernetes or a user may have written another value.
     let mut edited = sim.endpoints["web"].clone();
     for (_, value) in edited.metadata.annotations.0.iter_mut().filter(|(k, _)| k == keys::OVER_CAPACITY) {
@@ -63,13 +64,13 @@ fn the_over_capacity_annotation_is_set_repaired_and_removed() {
     sim.foreign_endpoints(edited);
     touch(&mut sim, "web");
     assert_eq!(sim.settle(), 1);
-    assert_eq!(mark(&sim).as_deref(), Some("truncated"));
+    assert_eq!(over_capacity(&sim).as_deref(), Some("truncated"));
 
     for i in 0..3 {
         sim.remove_pod(&format!("p{i}"));
     }
     sim.settle();
-    assert_eq!(mark(&sim), None);
+    assert_eq!(over_capacity(&sim), None);
     touch(&mut sim, "web");
     assert_eq!(sim.settle(), 0);
 }
@@ -90,13 +91,13 @@ fn addresses_are_written_in_canonical_form() {
     );
     assert_eq!(sim.in_slices("four"), ["10.1.0.2"]);
 
-    sim.service(bare("custom"));
+    sim.service(service_without_selector("custom"));
     let mut custom = endpoints("custom", &["2001:DB8::1", "2001:db8:0::1", "010.1.0.3"]);
     custom.subsets[0].not_ready_addresses =
         vec![AddressWire { ip: "2001:db8::1".into(), ..AddressWire::default() }];
     sim.foreign_endpoints(custom);
     sim.settle();
-    let mut listed = sim.listed("custom");
+    let mut listed = sim.published_endpoints("custom");
     listed.sort();
     assert_eq!(
         listed,

@@ -30,7 +30,7 @@ fn slice_by_pod(sim: &Sim) -> BTreeMap<String, String> {
 }
 
 /// A Service that has shrunk, so that its three slices have one, two and three endpoints. Each slice has room for ten.
-fn shrunken() -> Sim {
+fn sim_with_sparse_slices() -> Sim {
     let mut sim = Sim::new(10);
     sim.service(service("web", "web"));
     for number in 0..30 {
@@ -41,7 +41,7 @@ fn shrunken() -> Sim {
         sim.remove_pod(&format!("p{number}"));
     }
     sim.settle();
-    assert_eq!((sim.slices.len(), sim.listed("web").len()), (3, 6));
+    assert_eq!((sim.slices.len(), sim.published_endpoints("web").len()), (3, 6));
     sim
 }
 
@@ -65,14 +65,14 @@ fn recreate_pods(sim: &mut Sim) {
 #[case::if_it_is_recreated_with_another_address(recreate_pods)]
 #[tokio::test(start_paused = true)]
 async fn a_pod_stays_in_its_slice(#[case] event: fn(&mut Sim)) {
-    let mut sim = shrunken();
+    let mut sim = sim_with_sparse_slices();
     let before = slice_by_pod(&sim);
     event(&mut sim);
     sim.settle();
     tokio::time::advance(Duration::from_hours(1)).await;
     assert_eq!(reconcile(&mut sim), None);
     assert_eq!(slice_by_pod(&sim), before);
-    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"));
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_starting_pod_of_a_large_service_fills_a_gap_without_delay() {
 
 #[test]
 fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_object() {
-    let mut sim = shrunken();
+    let mut sim = sim_with_sparse_slices();
     let mut expected = slice_by_pod(&sim);
     sim.change_service("web", |service| service.spec.selector = None);
     sim.settle();
@@ -117,7 +117,7 @@ fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_obj
 
 #[test]
 fn a_reused_address_stays_in_its_slice() {
-    let mut sim = shrunken();
+    let mut sim = sim_with_sparse_slices();
     let mut expected = slice_by_pod(&sim);
     for number in [0, 10, 20] {
         let (old, new) = (format!("p{number}"), format!("successor{number}"));
@@ -146,7 +146,7 @@ fn a_new_ready_pod_is_stored_before_the_last_old_one_becomes_unready() {
 
 #[test]
 fn a_leftover_slice_does_not_replace_the_mirror_when_the_selector_returns() {
-    let mut sim = shrunken();
+    let mut sim = sim_with_sparse_slices();
     sim.change_service("web", |service| service.spec.selector = None);
     sim.settle();
     sim.service(service("web", "web"));

@@ -50,16 +50,16 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Member {
+struct ModelPod {
     ready: bool,
     time: Option<i64>,
-    listed: bool,
+    has_address: bool,
     selected: bool,
 }
 
 /// The model of one controller: the content and the trigger time of its last write, and the transitions that it has seen.
 #[derive(Debug, Default)]
-struct Written {
+struct ModelController {
     content: (u8, Vec<(u8, bool)>),
     trigger: Option<i64>,
     edited: bool,
@@ -67,16 +67,16 @@ struct Written {
     seen: BTreeMap<u8, i64>,
 }
 
-impl Written {
-    fn reconcile(&mut self, pods: &BTreeMap<u8, Member>, label: u8) {
+impl ModelController {
+    fn reconcile(&mut self, pods: &BTreeMap<u8, ModelPod>, label: u8) {
         let selected: BTreeMap<u8, i64> =
             pods.iter().filter(|(_, p)| p.selected).filter_map(|(i, p)| Some((*i, p.time?))).collect();
         let fresh = selected.iter().filter(|(i, time)| self.seen.get(i).is_none_or(|seen| time > &seen));
         let fresh = fresh.map(|(_, time)| *time).min();
         self.seen = selected;
         let trigger = if std::mem::replace(&mut self.known, true) { fresh } else { Some(CREATED) };
-        let listed = pods.iter().filter(|(_, p)| p.selected && p.listed).map(|(i, p)| (*i, p.ready));
-        let content = (label + 1, listed.collect::<Vec<_>>());
+        let published = pods.iter().filter(|(_, p)| p.selected && p.has_address).map(|(i, p)| (*i, p.ready));
+        let content = (label + 1, published.collect::<Vec<_>>());
         if self.content != content || self.edited {
             (self.content, self.trigger, self.edited) = (content, trigger, false);
         }
@@ -85,10 +85,10 @@ impl Written {
 
 #[derive(Debug, Default)]
 struct Model {
-    pods: BTreeMap<u8, Member>,
+    pods: BTreeMap<u8, ModelPod>,
     label: u8,
-    slice: Written,
-    endpoints: Written,
+    slice: ModelController,
+    endpoints: ModelController,
 }
 
 impl Model {
@@ -98,7 +98,7 @@ impl Model {
     }
 
     /// Applies a change to a pod of the model. `triggers_reconcile` specifies whether the real controllers reconcile after such a change.
-    fn pod(&mut self, i: u8, triggers_reconcile: bool, change: impl FnOnce(&mut Member)) {
+    fn pod(&mut self, i: u8, triggers_reconcile: bool, change: impl FnOnce(&mut ModelPod)) {
         let Some(pod) = self.pods.get_mut(&i) else { return };
         let before = pod.selected;
         change(pod);
@@ -123,7 +123,7 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
             fresh.status.conditions[0].status = "False".into();
             fresh.status.conditions[0].last_transition_time = None;
             sim.pod(fresh);
-            model.pods.insert(i, Member { selected: true, ..Member::default() });
+            model.pods.insert(i, ModelPod { selected: true, ..ModelPod::default() });
             model.reconcile();
         }
         Op::Remove(i) if model.pods.contains_key(&i) => {
@@ -153,7 +153,7 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
                 p.status.pod_ip = ips.first().cloned().unwrap_or_default();
                 p.status.pod_ips = ips.into_iter().map(|ip| IpWire { ip }).collect();
             });
-            model.pod(i, true, |p| p.listed = !p.listed);
+            model.pod(i, true, |p| p.has_address = !p.has_address);
         }
         Op::Move(i) => {
             change(sim, i, |p| {

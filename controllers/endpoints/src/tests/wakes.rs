@@ -3,13 +3,16 @@
 use service_client::objects::{IgnoredValue, PortWire};
 use service_controllers_runtime::{controller::Controller, reconcile::pacing::Urgency};
 
-use super::objects::{annotation, bare, endpoints, only_slice, ready_since, served, triggers};
+use super::objects::{
+    annotation, endpoints, only_slice, ready_since, service_without_selector, sim_with_two_pods,
+    trigger_times,
+};
 use super::server::Sim;
 
 #[test]
 fn a_mirror_is_not_reconciled_when_the_labels_of_its_service_change() {
     let mut sim = Sim::new(100);
-    sim.service(bare("custom"));
+    sim.service(service_without_selector("custom"));
     sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
     let mut edited = only_slice(&sim, "custom").clone();
@@ -28,16 +31,17 @@ fn a_mirror_is_not_reconciled_when_the_labels_of_its_service_change() {
 
 #[test]
 fn recreating_deleted_endpoints_is_debounced_in_case_the_service_was_deleted() {
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     sim.foreign_delete_endpoints("web");
-    let wakes = sim.take_work();
-    let pace = wakes.iter().find(|(key, _)| key.controller == Controller::Endpoints).map(|(_, pace)| *pace);
-    assert_eq!(pace, Some(Urgency::Settle));
+    let work = sim.take_work();
+    let urgency =
+        work.iter().find(|(key, _)| key.controller == Controller::Endpoints).map(|(_, urgency)| *urgency);
+    assert_eq!(urgency, Some(Urgency::Settle));
 }
 
 #[test]
 fn any_update_of_a_terminating_pod_triggers_a_reconcile() {
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     sim.change_pod("p1", |p| p.metadata.deletion_timestamp = Some(IgnoredValue));
     sim.settle();
     sim.change_pod("p1", |p| ready_since(p, true, "2031-01-01T00:00:02Z"));
@@ -45,19 +49,19 @@ fn any_update_of_a_terminating_pod_triggers_a_reconcile() {
     sim.change_pod("p2", |p| ready_since(p, false, "2031-01-01T00:00:03Z"));
     sim.settle();
     let third = Some("2031-01-01T00:00:03Z".to_owned());
-    assert_eq!(triggers(&sim, "web"), [third.clone(), third]);
+    assert_eq!(trigger_times(&sim, "web"), [third.clone(), third]);
 }
 
 #[test]
 fn only_a_first_ready_endpoint_is_as_urgent_as_a_removal() {
-    let mut sim = served();
+    let mut sim = sim_with_two_pods();
     for name in ["p1", "p2"] {
         sim.set_ready(name, false);
     }
     sim.settle();
     for (name, is_first) in [("p1", true), ("p2", false)] {
         sim.set_ready(name, true);
-        assert_eq!(sim.first_endpoints(), [is_first; 2]);
+        assert_eq!(sim.first_endpoint_flags(), [is_first; 2]);
         sim.settle();
     }
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use service_controllers_runtime::controller::ControllerId;
 use service_controllers_runtime::report::words::few;
 
-use super::coverage::{Check, Coverage};
+use super::coverage::{Check, CheckedSlice};
 use crate::annotation::ORIGINAL_CONDITIONS;
 use crate::slice::{address, annotation, endpoints, is_ready, is_terminating, owns_endpoints, takes_traffic};
 
@@ -69,14 +69,14 @@ impl Readiness {
     }
 }
 
-pub(super) fn patch(coverage: &Coverage<'_>, wanted: impl Fn(IpAddr) -> Wanted) -> Option<SlicePatch> {
-    if matches!(coverage.check, Check::Invalid(_)) {
+pub(super) fn patch(checked: &CheckedSlice<'_>, wanted: impl Fn(IpAddr) -> Wanted) -> Option<SlicePatch> {
+    if matches!(checked.check, Check::Invalid(_)) {
         return None;
     }
-    let slice = coverage.object;
+    let slice = checked.object;
     let stored =
         annotation(slice, ORIGINAL_CONDITIONS).map(|text| serde_json::from_str(text).unwrap_or_default());
-    let known = stored.clone().unwrap_or_else(|| unrecorded_originals(coverage));
+    let known = stored.clone().unwrap_or_else(|| unrecorded_originals(checked));
     let mut originals = Originals::new();
     let mut updated = endpoints(slice).to_vec();
     let mut changes = Vec::new();
@@ -109,8 +109,8 @@ pub(super) fn patch(coverage: &Coverage<'_>, wanted: impl Fn(IpAddr) -> Wanted) 
         return Some(SlicePatch { slice: Arc::clone(slice), body, summary });
     }
     if originals.is_empty() {
-        let all_pass = coverage.probed().all(|(_, health)| health.last_passed);
-        return (all_pass && (stored.is_some() || owns_endpoints(slice))).then(|| release(slice));
+        let all_pass = checked.probed().all(|(_, health)| health.last_passed);
+        return (all_pass && (stored.is_some() || owns_endpoints(slice))).then(|| release_ownership(slice));
     }
     let summary = "record the original conditions".to_owned();
     (stored != Some(originals)).then(|| SlicePatch { slice: Arc::clone(slice), body, summary })
@@ -133,22 +133,22 @@ fn readiness_for(endpoint: &Endpoint, original: Readiness, wanted: Wanted) -> Re
 
 /// Reconstructs the original conditions of the endpoints that version 0.2.0 marked as failed. That version did not record them, so only the
 /// controller's entry in the managed fields shows that it changed the endpoints.
-fn unrecorded_originals(coverage: &Coverage<'_>) -> Originals {
-    if !owns_endpoints(coverage.object) {
+fn unrecorded_originals(checked: &CheckedSlice<'_>) -> Originals {
+    if !owns_endpoints(checked.object) {
         return Originals::new();
     }
     let marked =
-        endpoints(coverage.object).iter().filter(|endpoint| Readiness::of(endpoint) == Readiness::FAILED);
-    let probed = marked.filter_map(address).filter(|address| !coverage.refused.contains_key(address));
+        endpoints(checked.object).iter().filter(|endpoint| Readiness::of(endpoint) == Readiness::FAILED);
+    let probed = marked.filter_map(address).filter(|address| !checked.refused.contains_key(address));
     probed.map(|address| (address, Readiness::default())).collect()
 }
 
 /// Removes the annotation and our entry in the managed fields.
-fn release(slice: &Arc<EndpointSlice>) -> SlicePatch {
+fn release_ownership(slice: &Arc<EndpointSlice>) -> SlicePatch {
     let mut body = json!({"metadata": {"annotations": {ORIGINAL_CONDITIONS: null}}});
     if let Some(entries) = &slice.metadata.managed_fields {
-        let own = Some(ControllerId::EndpointHealth.name());
-        let others: Vec<_> = entries.iter().filter(|entry| entry.manager.as_deref() != own).collect();
+        let our_manager = Some(ControllerId::EndpointHealth.name());
+        let others: Vec<_> = entries.iter().filter(|entry| entry.manager.as_deref() != our_manager).collect();
         // The API server ignores an empty list, but clears the managed fields if the list has a single empty entry.
         body["metadata"]["managedFields"] = if others.is_empty() { json!([{}]) } else { json!(others) };
     }

@@ -16,7 +16,7 @@ use crate::slice::{Slice, address, endpoints, takes_traffic};
 pub(super) const NAMESPACE_LIMIT: usize = 10_000;
 
 /// A slice that has a health check, or has leftovers of a removed check.
-pub(super) struct Coverage<'a> {
+pub(super) struct CheckedSlice<'a> {
     pub(super) slice: &'a Slice,
     pub(super) object: &'a Arc<EndpointSlice>,
     pub(super) check: Check,
@@ -37,43 +37,42 @@ pub(super) enum Check {
 
 /// Decides for each slice of a Service which endpoints are probed. Slices get the namespace's remaining capacity in the order of their
 /// names.
-pub(super) fn of_service<'a>(input: &Input<'a>) -> Vec<Coverage<'a>> {
+pub(super) fn of_service<'a>(input: &Input<'a>) -> Vec<CheckedSlice<'a>> {
     let mut capacity = NAMESPACE_LIMIT.saturating_sub(input.load_of_others);
-    let mut covered = Vec::new();
+    let mut checked_slices = Vec::new();
     for slice in &input.slices {
         let Some(object) = &slice.object else { continue };
-        let mut coverage = Coverage::new(slice, object, input);
-        if coverage.load() > capacity {
-            coverage.check = Check::Limited;
-            coverage.endpoints.clear();
+        let mut checked = CheckedSlice::new(slice, object, input);
+        if checked.load() > capacity {
+            checked.check = Check::Limited;
+            checked.endpoints.clear();
         }
-        capacity -= coverage.load();
-        covered.push(coverage);
+        capacity -= checked.load();
+        checked_slices.push(checked);
     }
-    covered
+    checked_slices
 }
 
-impl<'a> Coverage<'a> {
+impl<'a> CheckedSlice<'a> {
     fn new(slice: &'a Slice, object: &'a Arc<EndpointSlice>, input: &Input<'_>) -> Self {
         let check = match HealthCheck::of(object) {
             None => Check::Absent,
             Some(Err(error)) => Check::Invalid(error),
             Some(Ok(check)) => Check::Running(Arc::new(check)),
         };
-        let mut coverage =
-            Self { slice, object, check, endpoints: BTreeMap::new(), refused: BTreeMap::new() };
+        let mut checked = Self { slice, object, check, endpoints: BTreeMap::new(), refused: BTreeMap::new() };
         for endpoint in endpoints(object) {
             let Some(address) = address(endpoint) else { continue };
             if let Some(refusal) = input.addresses.refusal(address) {
-                coverage.refused.insert(address, refusal);
-            } else if matches!(coverage.check, Check::Running(_)) {
+                checked.refused.insert(address, refusal);
+            } else if matches!(checked.check, Check::Running(_)) {
                 // A new prober starts from the stored conditions, so that a new leader changes no condition until its own probes have
                 // results.
-                let current = input.health.get(&coverage.key(address)).copied();
-                coverage.endpoints.insert(address, current.unwrap_or(Health::new(takes_traffic(endpoint))));
+                let current = input.health.get(&checked.key(address)).copied();
+                checked.endpoints.insert(address, current.unwrap_or(Health::new(takes_traffic(endpoint))));
             }
         }
-        coverage
+        checked
     }
 
     fn key(&self, address: IpAddr) -> ProbeKey {

@@ -14,8 +14,8 @@ use service_client::text::Text;
 
 pub(crate) use self::conditions::SlicePatch;
 use self::conditions::Wanted;
-use self::coverage::{Check, Coverage};
-pub(crate) use self::warnings::{Kind, Notice, Reference, resolved};
+use self::coverage::{Check, CheckedSlice};
+pub(crate) use self::warnings::{EventContent, Kind, Reference, resolved};
 use crate::addresses::Addresses;
 use crate::annotation::HealthCheck;
 use crate::health::{Failure, Health};
@@ -44,7 +44,7 @@ pub(crate) struct Plan {
     pub(crate) is_limited: bool,
     pub(crate) patches: Vec<SlicePatch>,
     /// The warnings that apply now, whether or not they have been emitted before.
-    pub(crate) warnings: BTreeSet<Notice>,
+    pub(crate) warnings: BTreeSet<EventContent>,
     pub(crate) unhealthy: Vec<(IpAddr, Failure)>,
     /// The slices that have a health check, or have leftovers of a removed check.
     slices: Vec<Reference>,
@@ -64,34 +64,34 @@ pub(crate) struct Probe {
 }
 
 pub(crate) fn plan(input: &Input<'_>) -> Plan {
-    let covered = coverage::of_service(input);
-    let unchecked = families_with_unchecked_endpoints(&input.slices, &covered);
+    let checked_slices = coverage::of_service(input);
+    let unchecked = families_with_unchecked_endpoints(&input.slices, &checked_slices);
     let mut plan = Plan::default();
-    for coverage in &covered {
-        let overall = Overall::of(&coverage.slice.address_type, &covered, &unchecked);
-        plan.probes.extend(coverage.probes());
-        plan.load += coverage.load();
-        plan.is_limited |= matches!(coverage.check, Check::Limited);
-        plan.patches.extend(conditions::patch(coverage, |address| wanted(coverage, address, overall)));
-        plan.warnings.extend(warnings::of_slice(coverage, overall, &input.slices, &covered));
-        plan.unhealthy.extend(coverage.failures());
-        plan.slices.push(Reference::new(Kind::EndpointSlice, &coverage.object.metadata));
+    for checked in &checked_slices {
+        let family_health = FamilyHealth::of(&checked.slice.address_type, &checked_slices, &unchecked);
+        plan.probes.extend(checked.probes());
+        plan.load += checked.load();
+        plan.is_limited |= matches!(checked.check, Check::Limited);
+        plan.patches.extend(conditions::patch(checked, |address| wanted(checked, address, family_health)));
+        plan.warnings.extend(warnings::of_slice(checked, family_health, &input.slices, &checked_slices));
+        plan.unhealthy.extend(checked.failures());
+        plan.slices.push(Reference::new(Kind::EndpointSlice, &checked.object.metadata));
     }
     plan.warnings.extend(input.annotated_service.map(warnings::of_annotated_service));
     plan
 }
 
 /// The conditions that an endpoint should have.
-fn wanted(coverage: &Coverage<'_>, address: IpAddr, overall: Overall) -> Wanted {
-    let (check, health) = match (&coverage.check, coverage.health(address)) {
+fn wanted(checked: &CheckedSlice<'_>, address: IpAddr, family_health: FamilyHealth) -> Wanted {
+    let (check, health) = match (&checked.check, checked.health(address)) {
         (Check::Running(check), Some(health)) => (check, health),
         // A typo in the annotation must not send traffic to endpoints that are known to be dead.
         (Check::Invalid(_), _) => return Wanted::Unchanged,
         _ => return Wanted::Original,
     };
-    match overall {
-        Overall::AllFail if check.fails_open => Wanted::Serving(true),
-        Overall::Undecided if check.fails_open => Wanted::Unchanged,
+    match family_health {
+        FamilyHealth::AllFail if check.fails_open => Wanted::Serving(true),
+        FamilyHealth::Undecided if check.fails_open => Wanted::Unchanged,
         _ => Wanted::Serving(health.is_healthy),
     }
 }
@@ -99,10 +99,10 @@ fn wanted(coverage: &Coverage<'_>, address: IpAddr, overall: Overall) -> Wanted 
 /// The address types for which the Service has a ready endpoint that no check covers.
 fn families_with_unchecked_endpoints<'a>(
     slices: &[&'a Slice],
-    covered: &[Coverage<'_>],
+    checked_slices: &[CheckedSlice<'_>],
 ) -> BTreeSet<&'a str> {
     let probed: BTreeSet<IpAddr> =
-        covered.iter().flat_map(Coverage::probed).map(|(address, _)| address).collect();
+        checked_slices.iter().flat_map(CheckedSlice::probed).map(|(address, _)| address).collect();
     let has_unchecked = |slice: &Slice| {
         slice.has_ready_outside || slice.ready_inside.iter().any(|address| !probed.contains(address))
     };
@@ -111,23 +111,23 @@ fn families_with_unchecked_endpoints<'a>(
 
 /// The state of all of a Service's endpoints of one IP family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Overall {
+enum FamilyHealth {
     AllFail,
     /// No healthy endpoint has passed its last probe, but not all are known to fail. A change now could be undone a moment later.
     Undecided,
-    SomeWork,
+    SomeHealthy,
 }
 
-impl Overall {
+impl FamilyHealth {
     /// The healthiest endpoint determines the state. A terminating endpoint counts too: if it passes its probe, the network path from the
     /// controller to the endpoints works.
-    fn of(address_type: &str, covered: &[Coverage<'_>], unchecked: &BTreeSet<&str>) -> Self {
+    fn of(address_type: &str, checked_slices: &[CheckedSlice<'_>], unchecked: &BTreeSet<&str>) -> Self {
         if unchecked.contains(address_type) {
-            return Self::SomeWork;
+            return Self::SomeHealthy;
         }
-        let of_family = covered.iter().filter(|coverage| coverage.slice.address_type == address_type);
-        let states = of_family.flat_map(Coverage::probed).map(|(_, health)| match health {
-            Health { is_healthy: true, last_passed: true, .. } => Self::SomeWork,
+        let of_family = checked_slices.iter().filter(|checked| checked.slice.address_type == address_type);
+        let states = of_family.flat_map(CheckedSlice::probed).map(|(_, health)| match health {
+            Health { is_healthy: true, last_passed: true, .. } => Self::SomeHealthy,
             Health { failure: Some(_), .. } => Self::AllFail,
             _ => Self::Undecided,
         });

@@ -156,7 +156,7 @@ fn a_recovery_leaves_the_slice_as_its_author_wrote_it(#[case] conditions: Value)
 }
 
 #[test]
-fn a_form_that_the_author_applies_during_a_failure_replaces_the_recorded_one() {
+fn recovery_restores_the_conditions_that_the_author_wrote_during_the_failure() {
     let mut cluster = Cluster::new("failureThreshold: 1");
     cluster.probe("+-");
     *cluster.conditions(1) = json!({"ready": true});
@@ -203,7 +203,7 @@ fn an_invalid_annotation_keeps_the_conditions() {
 }
 
 #[test]
-fn marks_of_the_previous_release_are_recorded_and_then_restored() {
+fn an_endpoint_that_the_previous_release_marked_as_failed_is_restored() {
     let mut cluster = Cluster::new("failureThreshold: 1");
     cluster.last = Plan::default();
     *cluster.conditions(1) = json!({"ready": false, "serving": false});
@@ -228,7 +228,7 @@ fn an_unchecked_copy_of_a_failed_endpoint_is_reported(#[case] port: &str, #[case
 }
 
 #[test]
-fn a_warning_that_ends_is_followed_by_an_event() {
+fn an_event_reports_when_a_warning_no_longer_applies() {
     let mut cluster = Cluster::new("failureThreshold: 2");
     cluster.probe("+? +?");
     assert_eq!(cluster.reasons(), ["HealthCheckImpossible"]);

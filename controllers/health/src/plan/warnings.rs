@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use service_controllers_runtime::report::words::few;
 
-use super::coverage::{Check, Coverage, NAMESPACE_LIMIT};
-use super::{Overall, Plan};
+use super::coverage::{Check, CheckedSlice, NAMESPACE_LIMIT};
+use super::{FamilyHealth, Plan};
 use crate::annotation::{HEALTH_CHECK, HealthCheck, InvalidCheck};
 use crate::slice::{Slice, address, endpoints, takes_traffic};
 
@@ -66,56 +66,61 @@ impl Reference {
 
 /// The content of an Event.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Notice {
+pub(crate) struct EventContent {
     pub(crate) object: Reference,
     pub(crate) reason: &'static str,
     pub(crate) message: String,
 }
 
-pub(super) fn of_annotated_service(service: &Reference) -> Notice {
+pub(super) fn of_annotated_service(service: &Reference) -> EventContent {
     let message = format!(
         "the annotation {HEALTH_CHECK} is ignored on a Service; put it on the Service's hand-written EndpointSlices"
     );
-    Notice { object: service.clone(), reason: INVALID, message }
+    EventContent { object: service.clone(), reason: INVALID, message }
 }
 
-/// `slices` are all slices of the Service, and `covered` are the slices that have a health check or leftovers of a removed check.
+/// `slices` are all slices of the Service, and `checked_slices` are the slices that have a health check or leftovers of a removed check.
 pub(super) fn of_slice(
-    coverage: &Coverage<'_>,
-    overall: Overall,
+    checked: &CheckedSlice<'_>,
+    family_health: FamilyHealth,
     slices: &[&Slice],
-    covered: &[Coverage<'_>],
-) -> Vec<Notice> {
-    match &coverage.check {
+    checked_slices: &[CheckedSlice<'_>],
+) -> Vec<EventContent> {
+    match &checked.check {
         Check::Absent => Vec::new(),
-        Check::Invalid(error) => invalid(coverage, error),
-        Check::Limited => refused(coverage).into_iter().chain([limited(coverage)]).collect(),
+        Check::Invalid(error) => invalid_check_warnings(checked, error),
+        Check::Limited => refusal_warning(checked).into_iter().chain([limit_warning(checked)]).collect(),
         Check::Running(check) => {
-            let own = [refused(coverage), unsent(coverage), failing(coverage, check, overall)];
-            let removes_endpoints = overall == Overall::SomeWork || !check.fails_open;
+            let of_this_slice = [
+                refusal_warning(checked),
+                unsent_warning(checked),
+                failure_warning(checked, check, family_health),
+            ];
+            let removes_endpoints = family_health == FamilyHealth::SomeHealthy || !check.fails_open;
             let others = slices.iter().filter(|_| removes_endpoints);
-            own.into_iter()
+            of_this_slice
+                .into_iter()
                 .flatten()
-                .chain(others.filter_map(|other| overridden(coverage, other, covered)))
+                .chain(others.filter_map(|other| unchecked_copy_warning(checked, other, checked_slices)))
                 .collect()
         }
     }
 }
 
-fn on_slice(coverage: &Coverage<'_>, reason: &'static str, message: String) -> Notice {
-    Notice { object: Reference::new(Kind::EndpointSlice, &coverage.object.metadata), reason, message }
+fn on_slice(checked: &CheckedSlice<'_>, reason: &'static str, message: String) -> EventContent {
+    EventContent { object: Reference::new(Kind::EndpointSlice, &checked.object.metadata), reason, message }
 }
 
 /// A mirrored slice inherits the annotation from its Endpoints object, so that object gets the warning too.
-fn invalid(coverage: &Coverage<'_>, error: &InvalidCheck) -> Vec<Notice> {
+fn invalid_check_warnings(checked: &CheckedSlice<'_>, error: &InvalidCheck) -> Vec<EventContent> {
     let message = format!("the annotation {HEALTH_CHECK} is ignored: {error}");
-    let owners = coverage.object.metadata.owner_references.iter().flatten();
-    let mut warnings: Vec<Notice> = owners
-        .filter(|owner| coverage.slice.is_mirror && owner.kind == "Endpoints")
+    let owners = checked.object.metadata.owner_references.iter().flatten();
+    let mut warnings: Vec<EventContent> = owners
+        .filter(|owner| checked.slice.is_mirror && owner.kind == "Endpoints")
         .map(|owner| Reference { kind: Kind::Endpoints, name: owner.name.clone(), uid: owner.uid.clone() })
-        .map(|object| Notice { object, reason: INVALID, message: message.clone() })
+        .map(|object| EventContent { object, reason: INVALID, message: message.clone() })
         .collect();
-    let unready = endpoints(coverage.object).iter().filter(|endpoint| !takes_traffic(endpoint));
+    let unready = endpoints(checked.object).iter().filter(|endpoint| !takes_traffic(endpoint));
     let unready: Vec<String> = unready.filter_map(address).map(|address| address.to_string()).collect();
     let effect = if unready.is_empty() || matches!(error, InvalidCheck::Managed(_)) {
         String::new()
@@ -125,53 +130,67 @@ fn invalid(coverage: &Coverage<'_>, error: &InvalidCheck) -> Vec<Notice> {
             few(unready.into_iter())
         )
     };
-    warnings.push(on_slice(coverage, INVALID, format!("{message}{effect}")));
+    warnings.push(on_slice(checked, INVALID, format!("{message}{effect}")));
     warnings
 }
 
-fn refused(coverage: &Coverage<'_>) -> Option<Notice> {
-    let named = coverage.refused.iter().map(|(address, refusal)| format!("{address} {refusal}"));
-    (!coverage.refused.is_empty())
-        .then(|| on_slice(coverage, NOT_ALLOWED, format!("not probed: {}", few(named))))
+fn refusal_warning(checked: &CheckedSlice<'_>) -> Option<EventContent> {
+    let descriptions = checked.refused.iter().map(|(address, refusal)| format!("{address} {refusal}"));
+    (!checked.refused.is_empty())
+        .then(|| on_slice(checked, NOT_ALLOWED, format!("not probed: {}", few(descriptions))))
 }
 
-fn limited(coverage: &Coverage<'_>) -> Notice {
+fn limit_warning(checked: &CheckedSlice<'_>) -> EventContent {
     let message = format!(
         "not probed: the namespace would exceed {NAMESPACE_LIMIT} endpoints or probes in 10 s; raise periodSeconds, or \
          check fewer endpoints"
     );
-    on_slice(coverage, LIMITED, message)
+    on_slice(checked, LIMITED, message)
 }
 
-fn unsent(coverage: &Coverage<'_>) -> Option<Notice> {
-    let error = coverage.endpoints.values().find_map(|health| health.local_error)?;
-    let affected = coverage.endpoints.iter().filter(|(_, health)| health.local_error.is_some());
-    let named: Vec<String> = affected.map(|(address, _)| address.to_string()).collect();
-    Some(on_slice(coverage, IMPOSSIBLE, format!("not probed, because {error}: {}", few(named.into_iter()))))
+fn unsent_warning(checked: &CheckedSlice<'_>) -> Option<EventContent> {
+    let error = checked.endpoints.values().find_map(|health| health.local_error)?;
+    let affected = checked.endpoints.iter().filter(|(_, health)| health.local_error.is_some());
+    let descriptions: Vec<String> = affected.map(|(address, _)| address.to_string()).collect();
+    Some(on_slice(
+        checked,
+        IMPOSSIBLE,
+        format!("not probed, because {error}: {}", few(descriptions.into_iter())),
+    ))
 }
 
-fn failing(coverage: &Coverage<'_>, check: &HealthCheck, overall: Overall) -> Option<Notice> {
-    let named: Vec<String> = coverage
+fn failure_warning(
+    checked: &CheckedSlice<'_>,
+    check: &HealthCheck,
+    family_health: FamilyHealth,
+) -> Option<EventContent> {
+    let descriptions: Vec<String> = checked
         .failures()
         .map(|(address, failure)| format!("{} ({failure})", SocketAddr::new(address, check.port)))
         .collect();
-    let (reason, effect) = match overall {
-        Overall::AllFail if check.fails_open => (ALL_FAIL, "all endpoints fail, so they stay ready"),
-        Overall::AllFail => (ALL_FAIL, "all endpoints fail, and failOpen is false"),
+    let (reason, effect) = match family_health {
+        FamilyHealth::AllFail if check.fails_open => (ALL_FAIL, "all endpoints fail, so they stay ready"),
+        FamilyHealth::AllFail => (ALL_FAIL, "all endpoints fail, and failOpen is false"),
         _ => (SOME_FAIL, "the health check failed"),
     };
-    (!named.is_empty()).then(|| on_slice(coverage, reason, format!("{effect}: {}", few(named.into_iter()))))
+    (!descriptions.is_empty())
+        .then(|| on_slice(checked, reason, format!("{effect}: {}", few(descriptions.into_iter()))))
 }
 
 /// Proxies use an address if any slice lists it as ready, so an unchecked copy in `other` keeps a failed endpoint in use.
-fn overridden(coverage: &Coverage<'_>, other: &Slice, covered: &[Coverage<'_>]) -> Option<Notice> {
-    let shares_port = other.port_names.iter().any(|name| coverage.slice.port_names.contains(name));
-    let is_checked =
-        covered.iter().any(|one| one.slice.name == other.name && matches!(one.check, Check::Running(_)));
+fn unchecked_copy_warning(
+    checked: &CheckedSlice<'_>,
+    other: &Slice,
+    checked_slices: &[CheckedSlice<'_>],
+) -> Option<EventContent> {
+    let shares_port = other.port_names.iter().any(|name| checked.slice.port_names.contains(name));
+    let is_checked = checked_slices
+        .iter()
+        .any(|one| one.slice.name == other.name && matches!(one.check, Check::Running(_)));
     if !shares_port || is_checked {
         return None;
     }
-    let has_failed = |address| coverage.health(address).is_some_and(|health| health.failure.is_some());
+    let has_failed = |address| checked.health(address).is_some_and(|health| health.failure.is_some());
     let kept: Vec<String> =
         other.ready_inside.iter().filter(|address| has_failed(**address)).map(ToString::to_string).collect();
     if kept.is_empty() {
@@ -187,18 +206,18 @@ fn overridden(coverage: &Coverage<'_>, other: &Slice, covered: &[Coverage<'_>]) 
         other.name,
         few(kept.into_iter())
     );
-    Some(on_slice(coverage, INEFFECTIVE, message))
+    Some(on_slice(checked, INEFFECTIVE, message))
 }
 
 /// The Events of type `Normal` for the slices whose warnings have ended since `before`.
-pub(crate) fn resolved(before: &BTreeSet<Notice>, plan: &Plan) -> Vec<Notice> {
+pub(crate) fn resolved(before: &BTreeSet<EventContent>, plan: &Plan) -> Vec<EventContent> {
     let mut notices = Vec::new();
     for slice in &plan.slices {
         for Resolution { warnings, reason, message } in RESOLUTIONS {
             let is_of_slice =
-                |warning: &Notice| warning.object == *slice && warnings.contains(&warning.reason);
+                |warning: &EventContent| warning.object == *slice && warnings.contains(&warning.reason);
             if before.iter().any(is_of_slice) && !plan.warnings.iter().any(is_of_slice) {
-                notices.push(Notice { object: slice.clone(), reason, message: message.to_owned() });
+                notices.push(EventContent { object: slice.clone(), reason, message: message.to_owned() });
             }
         }
     }

@@ -62,11 +62,11 @@ impl Pod {
     #[must_use]
     pub fn has_same_spec(&self, wire: &PodWire) -> bool {
         let spec = &wire.spec;
-        let is = |known: &Option<Text>, text: &str| known.as_deref().unwrap_or_default() == text;
+        let equals = |known: &Option<Text>, text: &str| known.as_deref().unwrap_or_default() == text;
         self.uid == Uid::from(wire.metadata.uid.as_str())
-            && is(&self.node, &spec.node_name)
-            && is(&self.hostname, &spec.hostname)
-            && is(&self.subdomain, &spec.subdomain)
+            && equals(&self.node, &spec.node_name)
+            && equals(&self.hostname, &spec.hostname)
+            && equals(&self.subdomain, &spec.subdomain)
             && ports_with_names(wire).eq(self.named_ports.iter().map(|p| (&*p.name, p.protocol, p.number)))
     }
 

@@ -62,13 +62,13 @@ impl Effect {
     fn between(old: &Pod, new: &Pod) -> Self {
         let moved = old.terminating != new.terminating || old.ips != new.ips;
         // Every update of a terminating pod counts as a change.
-        let times = if new.terminating { Self::Look } else { Self::Times };
+        let effect_of_time_change = if new.terminating { Self::Look } else { Self::Times };
         if !old.can_be_endpoint() && !new.can_be_endpoint() {
-            return if moved || old.ready != new.ready { Self::Look } else { times };
+            return if moved || old.ready != new.ready { Self::Look } else { effect_of_time_change };
         }
         let times_only = Pod { ready_since: old.ready_since, ..new.clone() } == *old;
         if times_only {
-            return times;
+            return effect_of_time_change;
         }
         let was_used = old.can_be_endpoint() && old.ready;
         let stays_ready = new.can_be_endpoint() && new.ready && new.ips == old.ips;
@@ -83,8 +83,8 @@ mod tests {
 
     use super::*;
 
-    fn pod(ready: bool, listed: bool) -> Pod {
-        let ips = if listed {
+    fn pod(ready: bool, has_address: bool) -> Pod {
+        let ips = if has_address {
             [crate::text::Address::from("10.0.0.1")].into_iter().collect()
         } else {
             SmallVec::new()
@@ -109,8 +109,8 @@ mod tests {
     }
 
     #[test]
-    fn removals_differ_from_additions() {
-        let (ready, unready, unlisted) = (pod(true, true), pod(false, true), pod(false, false));
+    fn a_pod_change_is_classified_by_its_effect_on_the_endpoint() {
+        let (ready, unready, without_address) = (pod(true, true), pod(false, true), pod(false, false));
         let terminating = Pod { terminating: true, ..ready.clone() };
         let unready_terminating = Pod { terminating: true, ..unready.clone() };
         let finished = Pod { finished: true, ..ready.clone() };
@@ -119,8 +119,8 @@ mod tests {
         for (old, new, expected) in [
             (None, Some(&ready), Effect::In),
             (None, Some(&unready), Effect::In),
-            (None, Some(&unlisted), Effect::Look),
-            (Some(&unlisted), Some(&unready), Effect::In),
+            (None, Some(&without_address), Effect::Look),
+            (Some(&without_address), Some(&unready), Effect::In),
             (Some(&unready), Some(&ready), Effect::In),
             (Some(&ready), Some(&unready), Effect::Out),
             (Some(&ready), Some(&terminating), Effect::Out),

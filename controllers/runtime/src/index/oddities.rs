@@ -38,14 +38,14 @@ impl Index {
 /// count. A truncated object is not compared.
 fn disagree(space: &Namespace, service: &Service) -> bool {
     let Some(object) = space.endpoints.get(&service.name) else { return false };
-    let known = object.is_made_here() && object.digest.is_some();
-    if !known || object.annotations.get(keys::OVER_CAPACITY).is_some() {
+    let is_comparable = object.is_made_here() && object.digest.is_some();
+    if !is_comparable || object.annotations.get(keys::OVER_CAPACITY).is_some() {
         return false;
     }
     let Some(family) = service.families.first() else { return false };
     let slices = space.slices_of(SliceManager::Slices, &service.name).iter();
-    let served = slices.filter(|slice| slice.family == *family && !slice.deleting);
-    let with_ports = served.filter(|slice| !slice.ports.is_empty() || service.ports.is_empty());
+    let of_primary_family = slices.filter(|slice| slice.family == *family && !slice.deleting);
+    let with_ports = of_primary_family.filter(|slice| !slice.ports.is_empty() || service.ports.is_empty());
     let ready: usize = with_ports.map(|slice| slice.endpoints.iter().filter(|e| e.is_ready()).count()).sum();
     ready != object.ready
 }

@@ -15,14 +15,14 @@ use crate::text::{Labels, Text};
 /// The pods and selectors of one namespace.
 #[derive(Debug, Default)]
 pub struct PodIndex {
-    sets: HashMap<Labels, Set>,
+    sets: HashMap<Labels, PodsWithLabels>,
     labels_by_pod: HashMap<Text, Labels>,
     services: HashMap<Text, Selection>,
-    by_pair: HashMap<(Text, Text), Vec<Text>>,
+    services_by_label: HashMap<(Text, Text), Vec<Text>>,
 }
 
 #[derive(Debug, Default)]
-struct Set {
+struct PodsWithLabels {
     pods: BTreeMap<Text, Arc<Pod>>,
     services: Vec<Text>,
 }
@@ -54,7 +54,7 @@ impl PodIndex {
             None => PodChange { old: None, new: None, services: SmallVec::new() },
         };
         if !self.sets.contains_key(labels) {
-            self.open_set(labels);
+            self.add_label_set(labels);
         }
         self.labels_by_pod.entry(Arc::clone(&name)).or_insert_with(|| labels.clone());
         let Some(set) = self.sets.get_mut(labels) else { return change };
@@ -82,16 +82,16 @@ impl PodIndex {
             change.old = set.pods.remove(name);
             change.services = set.services.iter().map(|s| (Arc::clone(s), true)).collect();
             if set.pods.is_empty() {
-                self.close_set(&labels);
+                self.remove_label_set(&labels);
             }
         }
         change
     }
 
-    fn open_set(&mut self, labels: &Labels) {
+    fn add_label_set(&mut self, labels: &Labels) {
         let mut services = Vec::new();
         for pair in labels.iter() {
-            for name in self.by_pair.get(pair).into_iter().flatten() {
+            for name in self.services_by_label.get(pair).into_iter().flatten() {
                 if let Some(selection) = self.services.get_mut(name)
                     && labels.contain_all(&selection.selector)
                 {
@@ -100,10 +100,10 @@ impl PodIndex {
                 }
             }
         }
-        self.sets.insert(labels.clone(), Set { pods: BTreeMap::new(), services });
+        self.sets.insert(labels.clone(), PodsWithLabels { pods: BTreeMap::new(), services });
     }
 
-    fn close_set(&mut self, labels: &Labels) {
+    fn remove_label_set(&mut self, labels: &Labels) {
         let Some(set) = self.sets.remove(labels) else { return };
         for name in set.services {
             if let Some(selection) = self.services.get_mut(&name) {
@@ -124,10 +124,10 @@ impl PodIndex {
                 }
             }
             for pair in selection.selector.iter() {
-                let Some(names) = self.by_pair.get_mut(pair) else { continue };
+                let Some(names) = self.services_by_label.get_mut(pair) else { continue };
                 names.retain(|n| n != service);
                 if names.is_empty() {
-                    self.by_pair.remove(pair);
+                    self.services_by_label.remove(pair);
                 }
             }
         }
@@ -140,8 +140,10 @@ impl PodIndex {
         self.services.insert(Arc::clone(service), Selection { selector: selector.clone(), sets });
         // A matching pod has every label of the selector, so it is enough to index the Service under one of them. Choosing the least used
         // label keeps the lists short when selectors share a label, as the selectors in Helm charts do.
-        if let Some(pair) = selector.iter().min_by_key(|pair| self.by_pair.get(*pair).map_or(0, Vec::len)) {
-            self.by_pair.entry(pair.clone()).or_default().push(Arc::clone(service));
+        if let Some(pair) =
+            selector.iter().min_by_key(|pair| self.services_by_label.get(*pair).map_or(0, Vec::len))
+        {
+            self.services_by_label.entry(pair.clone()).or_default().push(Arc::clone(service));
         }
     }
 
@@ -181,9 +183,9 @@ impl PodIndex {
     /// The Services that select a pod for which `test` returns true.
     #[must_use]
     pub fn services_with(&self, test: impl Fn(&Pod) -> bool) -> Vec<Text> {
-        let hit =
+        let matching =
             self.sets.values().filter(|set| !set.services.is_empty() && set.pods.values().any(|p| test(p)));
-        let mut names: Vec<Text> = hit.flat_map(|set| set.services.iter().cloned()).collect();
+        let mut names: Vec<Text> = matching.flat_map(|set| set.services.iter().cloned()).collect();
         names.sort();
         names.dedup();
         names

@@ -63,8 +63,8 @@ impl Index {
 
     /// Why a pod should get no traffic from any Service, as in `failed: Evicted`, or `None` if it is healthy.
     fn why_unavailable(&self, namespace: &str, pod: &Pod) -> Option<String> {
-        let none = PodDetails::default();
-        let details = self.namespace(namespace)?.pod_details.get(&pod.name).unwrap_or(&none);
+        let no_details = PodDetails::default();
+        let details = self.namespace(namespace)?.pod_details.get(&pod.name).unwrap_or(&no_details);
         // The containers' reason is not used if the pod was deleted or its Node was lost, because it explains neither.
         let (of_pod, of_containers) = (details.reason.as_deref(), details.unready_reason.as_deref());
         let node = pod.node.as_ref();
@@ -132,9 +132,9 @@ mod tests {
     }
 
     #[test]
-    fn why_unavailable_names_the_reason_of_a_container_or_a_condition() {
+    fn why_unavailable_reports_the_reason_from_a_container_or_a_condition() {
         let state = |kind: &str, reason: &str| json!({kind: {"reason": reason, "message": "a secret"}});
-        let is = |kind: &str, reason: &str| json!({"state": state(kind, reason)});
+        let in_state = |kind: &str, reason: &str| json!({"state": state(kind, reason)});
         let killed = |now: Value| json!({"state": now, "lastState": state("terminated", "OOMKilled")});
         let restarted = |time: &str| killed(json!({"running": {"startedAt": format!("2026-01-01T{time}Z")}}));
         let is_false = |kind: &str, reason: &str| json!({"type": kind, "status": "False", "reason": reason, "lastTransitionTime": "2026-01-01T10:00:00Z"});
@@ -142,18 +142,18 @@ mod tests {
         let running = |containers: Value| json!({"conditions": [unready], "containerStatuses": containers});
         let with_init = |condition: &Value, init: Value| {
             let done = json!({"ready": true, "state": state("terminated", "Completed")});
-            let waiting = is("waiting", "PodInitializing");
+            let waiting = in_state("waiting", "PodInitializing");
             json!({"conditions": [condition], "initContainerStatuses": [done, init], "containerStatuses": [waiting]})
         };
         let mut index = Index::default();
         set_node(&mut index, &json!({}));
         for (status, expected) in [
             (
-                running(json!([is("waiting", "ContainerCreating"), is("terminated", "Error")])),
+                running(json!([in_state("waiting", "ContainerCreating"), in_state("terminated", "Error")])),
                 "not ready: Error",
             ),
-            (running(json!([is("waiting", "ImagePullBackOff")])), "not ready: ImagePullBackOff"),
-            (running(json!([is("waiting", "x), other-pod (deleted")])), "not ready"),
+            (running(json!([in_state("waiting", "ImagePullBackOff")])), "not ready: ImagePullBackOff"),
+            (running(json!([in_state("waiting", "x), other-pod (deleted")])), "not ready"),
             (
                 running(json!([killed(state("waiting", "CrashLoopBackOff"))])),
                 "not ready: CrashLoopBackOff after OOMKilled",
@@ -162,9 +162,9 @@ mod tests {
             (running(json!([restarted("09:59:59")])), "not ready: OOMKilled"),
             // The pod was ready after the restart, so the cause is a failed probe and not the restart.
             (running(json!([restarted("09:59:50")])), "not ready"),
-            (with_init(&unready, is("terminated", "OOMKilled")), "not ready: OOMKilled"),
+            (with_init(&unready, in_state("terminated", "OOMKilled")), "not ready: OOMKilled"),
             (
-                with_init(&is_false("Initialized", ""), is("terminated", "Error")),
+                with_init(&is_false("Initialized", ""), in_state("terminated", "Error")),
                 "not ready: Error in an init container",
             ),
             (
@@ -176,17 +176,17 @@ mod tests {
                 "no address: Unschedulable",
             ),
             (
-                json!({"phase": "Failed", "containerStatuses": [is("terminated", "OOMKilled")]}),
+                json!({"phase": "Failed", "containerStatuses": [in_state("terminated", "OOMKilled")]}),
                 "failed: OOMKilled",
             ),
             (
-                json!({"phase": "Failed", "reason": "Evicted", "containerStatuses": [is("terminated", "Error")]}),
+                json!({"phase": "Failed", "reason": "Evicted", "containerStatuses": [in_state("terminated", "Error")]}),
                 "failed: Evicted",
             ),
         ] {
             assert_eq!(apply(&mut index, false, &status).as_deref(), Some(expected), "{status}");
         }
-        let stopped = running(json!([is("terminated", "Error")]));
+        let stopped = running(json!([in_state("terminated", "Error")]));
         assert_eq!(apply(&mut index, true, &stopped).as_deref(), Some("terminating"));
 
         let ready = json!({"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [restarted("10:00:01")]});
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_blamed_only_while_it_and_the_pod_are_not_ready() {
+    fn the_node_is_given_as_the_reason_only_if_node_and_pod_are_unready() {
         let mut index = Index::default();
         for (node, pod, expected) in [
             ("Unknown", "False", Some("its Node is not ready")),

@@ -149,13 +149,13 @@ fn zone_report(drafts: &[Draft], topology: &Topology, ready: usize) -> String {
     let Topology::Shares(shares) = topology else { return String::new() };
     let mut text = String::new();
     for (zone, share) in shares {
-        let has = ready_endpoints(drafts).filter(|endpoint| endpoint.zone.as_ref() == Some(zone)).count();
+        let in_zone = ready_endpoints(drafts).filter(|endpoint| endpoint.zone.as_ref() == Some(zone)).count();
         let _ = write!(
             text,
-            "; {zone}: wanted share {:.0}% (at least {} endpoints), reached {:.0}% ({has})",
+            "; {zone}: wanted share {:.0}% (at least {} endpoints), reached {:.0}% ({in_zone})",
             share * 100.0,
             minimum(*share, ready),
-            has as f64 * 100.0 / ready as f64,
+            in_zone as f64 * 100.0 / ready as f64,
         );
     }
     let fits = |n: &usize| shares.values().map(|share| minimum(*share, *n)).sum::<usize>() <= *n;

@@ -86,8 +86,8 @@ pub fn plan(inputs: &Inputs<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
 /// Such a slice is kept for pods that have its ports but are not endpoints, for example because their Node is missing. Only a full plan can
 /// detect that the last of those pods is gone.
 pub(crate) fn has_extra_empty_slice(slices: &[Arc<Slice>]) -> bool {
-    let is_lone = |slice: &Slice| {
+    let is_sole_placeholder = |slice: &Slice| {
         slice.ports.is_empty() && slices.iter().filter(|other| other.family == slice.family).count() == 1
     };
-    slices.iter().any(|slice| slice.endpoints.is_empty() && !is_lone(slice))
+    slices.iter().any(|slice| slice.endpoints.is_empty() && !is_sole_placeholder(slice))
 }
