@@ -86,8 +86,8 @@ impl World<'_> {
     fn services(&self) -> BTreeSet<(Text, Text)> {
         let by_namespace = self.snapshot.index.namespaces.iter();
         by_namespace
-            .flat_map(|(namespace, objects)| {
-                let names = objects.services.keys().chain(objects.mirrors.keys());
+            .flat_map(|(namespace, in_namespace)| {
+                let names = in_namespace.services.keys().chain(in_namespace.mirrors.keys());
                 names.map(move |name| (Arc::clone(namespace), Arc::clone(name)))
             })
             .collect()
@@ -101,10 +101,10 @@ impl World<'_> {
     }
 
     fn reconcile_mirrors(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
-        let Some(objects) = self.snapshot.index.namespace(namespace) else { return };
-        let slices = objects.slices_of(SliceManager::Mirrors, name);
-        let service: Option<&Arc<Service>> = objects.services.get(name);
-        let object = objects.endpoints.get(name).filter(|object| {
+        let Some(in_namespace) = self.snapshot.index.namespace(namespace) else { return };
+        let slices = in_namespace.slices_of(SliceManager::Mirrors, name);
+        let service: Option<&Arc<Service>> = in_namespace.services.get(name);
+        let object = in_namespace.endpoints.get(name).filter(|object| {
             mirroring_plan::is_mirrored(object) && service.is_some_and(|service| service.selector.is_none())
         });
         let subsets = object.and_then(|object| object.subsets.clone());
@@ -187,10 +187,11 @@ impl World<'_> {
             ));
             return;
         }
-        let Some(objects) = index.namespace(namespace).filter(|_| self.snapshot.can_plan(&service)) else {
+        let Some(in_namespace) = index.namespace(namespace).filter(|_| self.snapshot.can_plan(&service))
+        else {
             return;
         };
-        let pods = objects.pods.pods_of(name).map(|pod| &**pod);
+        let pods = in_namespace.pods.pods_of(name).map(|pod| &**pod);
         let desired = endpoints_plan::desired(&service, pods, |node| index.nodes.contains_key(node));
         let Some(after) = endpoints_plan::after(cached.as_ref(), &desired, None) else { return };
         let (labels, annotations) = (&after.labels, &after.annotations);
