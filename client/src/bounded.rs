@@ -67,7 +67,7 @@ mod tests {
         r#"{"kind":"Status","code":429,"message":"Too many requests, please try again later."}"#
     )]
     #[tokio::test]
-    async fn the_error_of_a_typed_request_has_the_delay(#[case] body: &'static str) {
+    async fn a_typed_request_error_includes_the_retry_after_delay(#[case] body: &'static str) {
         let service = service_fn(move |_: Request<Body>| {
             let response = Response::builder().status(429).header("retry-after", "3");
             std::future::ready(response.body(Body::from(body.as_bytes().to_vec())))
@@ -81,9 +81,9 @@ mod tests {
     }
 
     /// A server that never responds, or never completes its response.
-    fn silent(begins: bool) -> Api<Service> {
+    fn silent_server(sends_headers: bool) -> Api<Service> {
         let service = service_fn(move |_: Request<Body>| async move {
-            if !begins {
+            if !sends_headers {
                 std::future::pending::<()>().await;
             }
             let frames = stream::pending::<Result<Frame<Bytes>, Infallible>>();
@@ -96,8 +96,8 @@ mod tests {
     #[case::no_answer(false)]
     #[case::half_an_answer(true)]
     #[tokio::test(start_paused = true)]
-    async fn a_request_to_a_silent_server_times_out(#[case] begins: bool) {
-        let (api, begun) = (silent(begins), Instant::now());
+    async fn a_request_to_a_silent_server_times_out(#[case] sends_headers: bool) {
+        let (api, begun) = (silent_server(sends_headers), Instant::now());
         let failed = api.get("web").await.unwrap_err();
         assert_eq!(begun.elapsed(), REQUEST);
         assert!(crate::status::request_error_of(&failed).is_uncertain(), "{failed}");

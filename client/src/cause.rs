@@ -257,11 +257,15 @@ mod tests {
 
     #[test]
     fn a_request_id_does_not_change_the_cause() {
-        let server_error = |mark: &str| {
-            RequestError::Unknown(format!("502 Bad Gateway: <p>No server</p> <!-- id={mark} -->"))
+        let server_error = |request_id: &str| {
+            RequestError::Unknown(format!("502 Bad Gateway: <p>No server</p> <!-- id={request_id} -->"))
         };
-        let marks = ["8f3a0c1e-77ab-4cde-9a01-00f1e2d3c4b5", "QX7RK2", "184", "00ffe1-b"];
-        assert!(marks.iter().all(|mark| Cause::of(&server_error(mark)) == Cause::of(&server_error("1"))));
+        let sample_ids = ["8f3a0c1e-77ab-4cde-9a01-00f1e2d3c4b5", "QX7RK2", "184", "00ffe1-b"];
+        assert!(
+            sample_ids
+                .iter()
+                .all(|request_id| Cause::of(&server_error(request_id)) == Cause::of(&server_error("1")))
+        );
         assert_ne!(
             Cause::of(&server_error("1")),
             Cause::of(&RequestError::Unknown("502 Bad Gateway: No route".into()))

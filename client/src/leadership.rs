@@ -115,9 +115,9 @@ impl Leadership {
                 if request.method() != Method::GET {
                     leadership.check()?;
                 }
-                let reads = request.method() == Method::GET;
+                let is_read = request.method() == Method::GET;
                 let lost = async {
-                    if reads {
+                    if is_read {
                         std::future::pending::<()>().await;
                     }
                     leadership.lost().await;
@@ -208,11 +208,11 @@ mod tests {
         let (leadership, begun) = (Leadership::follower(), Instant::now());
         leadership.begin(Moment::now(), TERM);
         let holder = leadership.clone();
-        let holds = async {
+        let renews = async {
             sleep(Duration::from_secs(7)).await;
             holder.begin(Moment::now(), TERM);
         };
-        tokio::join!(holds, leadership.lost());
+        tokio::join!(renews, leadership.lost());
         assert_eq!(begun.elapsed(), Duration::from_secs(17));
         leadership.begin(Moment::now(), TERM);
         let ends = async {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_fenced_client_reads_and_does_not_write() {
+    async fn a_fenced_client_always_reads_but_writes_only_as_the_leader() {
         let server = service_fn(|_: Request<Body>| async {
             Ok::<_, std::convert::Infallible>(http::Response::new(Body::empty()))
         });
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_an_election_it_always_leads() {
+    async fn a_process_without_leader_election_is_always_the_leader() {
         let leadership = Leadership::without_election();
         leadership.gained().await;
         leadership.end();

@@ -10,13 +10,13 @@ use tower::service_fn;
 use crate::{bounded::bounded_by, status::retry_after};
 
 /// Time limit of one attempt, including the response body. kube-apiserver has the same limit.
-const ATTEMPT: Duration = Duration::from_mins(1);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(1);
 /// No attempt starts later than this after the first attempt.
-const BUDGET: Duration = Duration::from_secs(90);
+const RETRY_TIME_LIMIT: Duration = Duration::from_secs(90);
 /// The maximum number of retries when the server sends `Retry-After`.
-const REQUESTED_RETRIES: u32 = 10;
+const MAX_RETRIES_WITH_RETRY_AFTER: u32 = 10;
 /// The maximum number of retries when the server sends no `Retry-After`.
-const RETRIES: u32 = 5;
+const MAX_RETRIES: u32 = 5;
 /// The first delay; it doubles with each retry.
 const FIRST_DELAY: Duration = Duration::from_millis(200);
 
@@ -26,7 +26,7 @@ const FIRST_DELAY: Duration = Duration::from_millis(200);
 /// methods pass through unchanged.
 #[must_use]
 pub fn retrying(client: &Client) -> Client {
-    let (plain, bounded) = (client.clone(), bounded_by(client, ATTEMPT));
+    let (plain, bounded) = (client.clone(), bounded_by(client, ATTEMPT_TIMEOUT));
     let service = service_fn(move |request: Request<Body>| {
         let (plain, bounded) = (plain.clone(), bounded.clone());
         async move {
@@ -39,7 +39,7 @@ pub fn retrying(client: &Client) -> Client {
             let (start, mut retries) = (Instant::now(), 0);
             loop {
                 let result = bounded.send(Request::from_parts(head.clone(), Body::empty())).await;
-                let left = BUDGET.saturating_sub(start.elapsed());
+                let left = RETRY_TIME_LIMIT.saturating_sub(start.elapsed());
                 let Some(delay) = delay(&result, retries).filter(|delay| *delay < left) else {
                     return result;
                 };
@@ -62,8 +62,8 @@ fn delay(result: &Result<Response<Body>, kube::Error>, retries: u32) -> Option<D
         Err(_) => None,
     };
     match requested {
-        Some(delay) => (retries < REQUESTED_RETRIES).then_some(delay.max(FIRST_DELAY)),
-        None => (retries < RETRIES).then(|| FIRST_DELAY * 2_u32.pow(retries)),
+        Some(delay) => (retries < MAX_RETRIES_WITH_RETRY_AFTER).then_some(delay.max(FIRST_DELAY)),
+        None => (retries < MAX_RETRIES).then(|| FIRST_DELAY * 2_u32.pow(retries)),
     }
 }
 

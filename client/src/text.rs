@@ -211,8 +211,8 @@ impl From<&str> for Uid {
 
 /// Parses a lowercase, hyphenated UUID. Returns `None` for any other spelling, so that printing a UID always reproduces its text.
 fn parse_uuid(text: &str) -> Option<[u8; 16]> {
-    let is_usual = text.len() == 36 && !text.bytes().any(|byte| byte.is_ascii_uppercase());
-    is_usual.then(|| Uuid::try_parse(text).ok()).flatten().map(Uuid::into_bytes)
+    let is_canonical = text.len() == 36 && !text.bytes().any(|byte| byte.is_ascii_uppercase());
+    is_canonical.then(|| Uuid::try_parse(text).ok()).flatten().map(Uuid::into_bytes)
 }
 
 impl fmt::Display for Uid {
@@ -297,7 +297,7 @@ impl Address {
     #[must_use]
     pub fn spelling(&self) -> SmallVec<[u8; 40]> {
         match self {
-            Self::V4(ip) => dotted(*ip),
+            Self::V4(ip) => format_ipv4(*ip),
             _ => self.with_str(|text| SmallVec::from_slice(text.as_bytes())),
         }
     }
@@ -305,7 +305,7 @@ impl Address {
     fn with_str<T>(&self, then: impl FnOnce(&str) -> T) -> T {
         match self {
             // Digits and dots are always valid UTF-8.
-            Self::V4(ip) => then(std::str::from_utf8(&dotted(*ip)).unwrap_or_default()),
+            Self::V4(ip) => then(std::str::from_utf8(&format_ipv4(*ip)).unwrap_or_default()),
             Self::V6(ip) => then(&ip.to_string()),
             Self::Text(text) => then(text),
         }
@@ -325,11 +325,11 @@ impl Serialize for Address {
 }
 
 /// Formats an address like `Display`, but ten times as fast. This matters because slices contain many addresses.
-fn dotted(ip: Ipv4Addr) -> SmallVec<[u8; 40]> {
+fn format_ipv4(ip: Ipv4Addr) -> SmallVec<[u8; 40]> {
     let (mut text, mut length) = ([b'.'; 40], 0);
     for octet in ip.octets() {
-        for (least, digit) in [(100, octet / 100), (10, octet / 10 % 10), (0, octet % 10)] {
-            if octet >= least {
+        for (min_octet, digit) in [(100, octet / 100), (10, octet / 10 % 10), (0, octet % 10)] {
+            if octet >= min_octet {
                 text[length] = b'0' + digit;
                 length += 1;
             }

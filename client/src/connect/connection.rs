@@ -44,7 +44,7 @@ pub(super) struct Session {
 
 /// Reloads the credentials while the server rejects them, and keeps the new session until the connection switches to it.
 struct Renewal {
-    make: Mutex<NewSession>,
+    build_session: Mutex<NewSession>,
     state: Mutex<State>,
     /// Notified when a new session is ready for the connection to use.
     renewed: Arc<Notify>,
@@ -54,7 +54,7 @@ struct Renewal {
 
 #[derive(Default)]
 struct State {
-    started: Option<Instant>,
+    last_reload: Option<Instant>,
     in_flight: bool,
     pending_session: Option<Session>,
 }
@@ -67,13 +67,15 @@ impl Renewal {
             if std::mem::replace(&mut state.in_flight, true) {
                 return;
             }
-            state.started.map_or(Duration::ZERO, |started| RELOAD_INTERVAL.saturating_sub(started.elapsed()))
+            state
+                .last_reload
+                .map_or(Duration::ZERO, |last_reload| RELOAD_INTERVAL.saturating_sub(last_reload.elapsed()))
         };
         let renewal = Arc::clone(self);
         tokio::spawn(async move {
             sleep(wait).await;
-            renewal.state.lock().started = Some(Instant::now());
-            let reloading = (renewal.make.lock())();
+            renewal.state.lock().last_reload = Some(Instant::now());
+            let reloading = (renewal.build_session.lock())();
             let result = reloading.await;
             renewal.log(result.as_ref().err());
             let mut state = renewal.state.lock();
@@ -87,11 +89,11 @@ impl Renewal {
     }
 
     fn log(&self, failure: Option<&ClusterError>) {
-        let first = self.accepted.swap(false, Relaxed);
+        let is_first_reload = self.accepted.swap(false, Relaxed);
         match failure {
-            None if first => tracing::info!("{RELOADED}"),
+            None if is_first_reload => tracing::info!("{RELOADED}"),
             None => tracing::debug!("{RELOADED}"),
-            Some(error) if first => tracing::warn!(%error, "{NOT_RELOADED}"),
+            Some(error) if is_first_reload => tracing::warn!(%error, "{NOT_RELOADED}"),
             Some(error) => tracing::debug!(%error, "{NOT_RELOADED}"),
         }
     }
@@ -121,11 +123,11 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Creates a connection with an initial session. `make` builds the later sessions.
-    pub(super) fn new(session: Session, make: NewSession, watched: Watched) -> Self {
+    /// Creates a connection with an initial session. `build_session` builds the later sessions.
+    pub(super) fn new(session: Session, build_session: NewSession, watched: Watched) -> Self {
         let Watched { requests, renewed } = watched;
         let renewal = Renewal {
-            make: Mutex::new(make),
+            build_session: Mutex::new(build_session),
             state: Mutex::default(),
             renewed,
             accepted: AtomicBool::new(true),
@@ -164,14 +166,14 @@ impl Service<Request<Body>> for Connection {
         if let Some(token) = &self.session.token {
             headers.insert(header::AUTHORIZATION, token.authorization(std::time::Instant::now()));
         }
-        let counted = Counted::begin(self.requests.clone(), &request);
+        let recorder = RequestRecorder::begin(self.requests.clone(), &request);
         let url = request.uri().clone();
         let warnings = Arc::clone(&self.warnings);
         let response = self.session.transport.call(request);
         let renewal = Arc::clone(&self.renewal);
         Box::pin(async move {
             let response = response.await;
-            counted.record_response(response.as_ref().ok().map(Response::status));
+            recorder.record_response(response.as_ref().ok().map(Response::status));
             // Errors other than TLS failures do not indicate a problem with the credentials.
             let response = response.inspect_err(|error| {
                 if is_tls_failure(error) {
@@ -184,26 +186,26 @@ impl Service<Request<Body>> for Connection {
             } else {
                 renewal.accepted.store(true, Relaxed);
             }
-            Ok(counted.body(response))
+            Ok(recorder.body(response))
         })
     }
 }
 
 /// Records the metrics of one request.
-struct Counted {
+struct RequestRecorder {
     requests: RequestMetrics,
     method: Method,
     begun: Instant,
-    watches: bool,
+    is_watch: bool,
 }
 
-impl Counted {
+impl RequestRecorder {
     fn begin(requests: RequestMetrics, request: &Request<Body>) -> Self {
         let method = request.method().clone();
         requests.sent(&method, request.body().size_hint().lower());
         let query = request.uri().query().unwrap_or_default();
-        let watches = query.split('&').any(|part| matches!(part, "watch=true" | "watch=1"));
-        Self { requests, method, begun: Instant::now(), watches }
+        let is_watch = query.split('&').any(|part| matches!(part, "watch=true" | "watch=1"));
+        Self { requests, method, begun: Instant::now(), is_watch }
     }
 
     fn record_response(&self, code: Option<StatusCode>) {
@@ -212,10 +214,10 @@ impl Counted {
 
     /// Wraps the response body so that it counts its bytes until it is dropped. The size of a watch response is not recorded.
     fn body(self, response: Response<Box<DynBody>>) -> Response<Box<DynBody>> {
-        if self.watches {
+        if self.is_watch {
             return response;
         }
-        let mut received = Received { counted: self, size: 0 };
+        let mut received = ReceivedBytes { recorder: self, size: 0 };
         response.map(|body| -> Box<DynBody> {
             Box::new(body.map_frame(move |frame| {
                 received.add(frame.data_ref().map_or(0, bytes_of));
@@ -230,20 +232,20 @@ fn bytes_of(data: &impl bytes::Buf) -> u64 {
 }
 
 /// The number of bytes received so far, which is recorded on drop.
-struct Received {
-    counted: Counted,
+struct ReceivedBytes {
+    recorder: RequestRecorder,
     size: u64,
 }
 
-impl Received {
+impl ReceivedBytes {
     const fn add(&mut self, size: u64) {
         self.size += size;
     }
 }
 
-impl Drop for Received {
+impl Drop for ReceivedBytes {
     fn drop(&mut self) {
-        self.counted.requests.received(&self.counted.method, self.size);
+        self.recorder.requests.received(&self.recorder.method, self.size);
     }
 }
 
@@ -289,10 +291,10 @@ mod tests {
         let log = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap())).finish();
         let _log = tracing::subscriber::set_default(log);
         let (status, sessions_created) = (Arc::new(AtomicU16::new(401)), Arc::new(AtomicU16::new(0)));
-        let (next, counted) = (Arc::clone(&status), Arc::clone(&sessions_created));
+        let (shared_status, session_counter) = (Arc::clone(&status), Arc::clone(&sessions_created));
         let new_session: NewSession = Box::new(move || {
-            counted.fetch_add(1, Relaxed);
-            let session = session(Arc::clone(&next));
+            session_counter.fetch_add(1, Relaxed);
+            let session = session(Arc::clone(&shared_status));
             Box::pin(async move { Ok(session) })
         });
         let mut connection = Connection::new(session(Arc::clone(&status)), new_session, Watched::default());

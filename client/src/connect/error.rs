@@ -26,7 +26,7 @@ pub enum ClusterError {
         source: Box<FileError>,
     },
     /// There is no kubeconfig, and the in-cluster configuration failed.
-    #[error("no kubeconfig found (set KUBECONFIG or use --kubeconfig), and in-cluster configuration failed: {}", missing_in_pod(.0))]
+    #[error("no kubeconfig found (set KUBECONFIG or use --kubeconfig), and in-cluster configuration failed: {}", describe_in_cluster_error(.0))]
     InCluster(#[from] InClusterError),
     /// The server's address is not a valid HTTP or HTTPS URL. kube's client would accept it and panic at the first request.
     #[error("{}", invalid_server(.0))]
@@ -128,7 +128,7 @@ fn describe_kubeconfig(error: &FileError) -> String {
 }
 
 /// Describes which variable or file of a pod's environment is missing or invalid.
-pub(super) fn missing_in_pod(error: &InClusterError) -> String {
+pub(super) fn describe_in_cluster_error(error: &InClusterError) -> String {
     let file = |name: &str, source: &std::io::Error| {
         format!("{SERVICE_ACCOUNT}/{name}: {source}; set automountServiceAccountToken: true on the pod")
     };
@@ -164,7 +164,9 @@ fn describe(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => format!("HTTP {}: {}", status.code, in_a_line(&status.message)),
         error => {
-            with_causes(error) + tls::limit(error) + tls::server_expiry(error).unwrap_or_default().as_str()
+            with_causes(error)
+                + tls::rustls_limitation(error)
+                + tls::server_expiry(error).unwrap_or_default().as_str()
         }
     }
 }

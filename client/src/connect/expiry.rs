@@ -18,23 +18,23 @@ use super::{kubeconfig::Origins, tls, token_file};
 
 /// A client's credentials that have an expiry time.
 #[derive(Debug, Default)]
-pub(super) struct Expiring {
+pub(super) struct ExpiringCredentials {
     /// The credentials that can be replaced only by building a new session.
-    fixed: Vec<Credential>,
+    loaded_once: Vec<Credential>,
     /// The CA file and the token file, which a session rereads by itself.
     reread: Vec<RereadFile>,
     /// The certificate from a credential plugin. A plugin's token is renewed before each request that needs it.
-    pub(super) of_plugin: Option<Credential>,
+    pub(super) from_plugin: Option<Credential>,
 }
 
-impl Expiring {
+impl ExpiringCredentials {
     /// Reads the credentials that `config` names, without running its plugin. Skips unusable credentials, because they are reported when
     /// the session is built.
     pub(super) fn of(config: &Config, origins: &Origins) -> Self {
         let mut found = Self::default();
         let user = &config.auth_info;
         if let Some(validity) = tls::client_chain(user).and_then(|chain| Validity::of_chain(&chain)) {
-            found.fixed.push(match (&user.client_certificate_data, &user.client_certificate) {
+            found.loaded_once.push(match (&user.client_certificate_data, &user.client_certificate) {
                 (None, Some(file)) => Credential::new(Usage::Client, file, validity, Renewal::Unknown),
                 _ => Credential::new(Usage::Client, origins.user.display(), validity, Renewal::Manual),
             });
@@ -45,7 +45,7 @@ impl Expiring {
                 found.reread.push(RereadFile { usage: Usage::Ca, path, validity: Some(validity) });
             } else {
                 let file = origins.cluster.display();
-                found.fixed.push(Credential::new(Usage::Ca, file, validity, Renewal::Manual));
+                found.loaded_once.push(Credential::new(Usage::Ca, file, validity, Renewal::Manual));
             }
         }
         if let Some(path) = &user.token_file {
@@ -53,7 +53,7 @@ impl Expiring {
             file.reread();
             found.reread.push(file);
         } else if let Some(validity) = inline_token(user).and_then(token_validity) {
-            found.fixed.push(Credential::new(
+            found.loaded_once.push(Credential::new(
                 Usage::Token,
                 origins.user.display(),
                 validity,
@@ -65,7 +65,7 @@ impl Expiring {
 
     fn all(&self) -> Vec<Credential> {
         let reread = self.reread.iter().filter_map(RereadFile::credential);
-        self.fixed.iter().cloned().chain(reread).chain(self.of_plugin.clone()).collect()
+        self.loaded_once.iter().cloned().chain(reread).chain(self.from_plugin.clone()).collect()
     }
 }
 
@@ -126,13 +126,13 @@ fn token_validity(token: &str) -> Option<Validity> {
 
 /// The credentials that a client currently uses.
 #[derive(Debug, Default)]
-pub(super) struct InUse {
-    credentials: Mutex<Expiring>,
+pub(super) struct CredentialsInUse {
+    credentials: Mutex<ExpiringCredentials>,
     /// A one-off command has no monitor. It mentions credentials only if they are rejected.
     monitor: Option<Monitor>,
 }
 
-impl InUse {
+impl CredentialsInUse {
     /// Creates the state of a long-running component, which warns and exports metrics.
     pub(super) fn monitored() -> Self {
         Self { monitor: Some(Monitor::default()), ..Self::default() }
@@ -143,7 +143,7 @@ impl InUse {
     }
 
     /// Records the credentials of a new session.
-    pub(super) fn replace(&self, credentials: Expiring) {
+    pub(super) fn replace(&self, credentials: ExpiringCredentials) {
         *self.credentials.lock() = credentials;
     }
 
@@ -153,16 +153,16 @@ impl InUse {
     }
 
     /// Whether `in_files` has a credential that the session lacks, and that is valid at `now`.
-    pub(super) fn is_replaced_by(&self, in_files: &Expiring, now: Timestamp) -> bool {
+    pub(super) fn is_replaced_by(&self, in_files: &ExpiringCredentials, now: Timestamp) -> bool {
         let in_use = self.credentials.lock();
-        in_files.fixed.iter().any(|new| !in_use.fixed.contains(new) && new.validity.contains(now))
+        in_files.loaded_once.iter().any(|new| !in_use.loaded_once.contains(new) && new.validity.contains(now))
     }
 
     /// Whether the certificate from a plugin expires before the next check.
-    pub(super) fn is_plugin_due(&self, now: Timestamp) -> bool {
+    pub(super) fn plugin_certificate_expires_soon(&self, now: Timestamp) -> bool {
         let next_check = now.saturating_add(FILE_PERIOD).unwrap_or(now);
         let in_use = self.credentials.lock();
-        in_use.of_plugin.as_ref().is_some_and(|certificate| certificate.validity.not_after < next_check)
+        in_use.from_plugin.as_ref().is_some_and(|certificate| certificate.validity.not_after < next_check)
     }
 
     /// Updates the metrics, and logs the credentials that have expired or expire soon.
@@ -191,8 +191,8 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    fn using(credentials: Expiring) -> InUse {
-        InUse { credentials: Mutex::new(credentials), monitor: None }
+    fn in_use_with(credentials: ExpiringCredentials) -> CredentialsInUse {
+        CredentialsInUse { credentials: Mutex::new(credentials), monitor: None }
     }
 
     fn token(claims: &str) -> String {
@@ -201,29 +201,42 @@ mod tests {
 
     #[test]
     fn is_replaced_by_requires_another_valid_credential() {
-        let with =
-            |start, end| Expiring { fixed: vec![client_certificate(start, end)], ..Expiring::default() };
-        let in_use = using(with(0, 1000));
-        assert!(in_use.is_replaced_by(&with(400, 2000), at(500)));
-        for in_files in [with(0, 1000), with(600, 2000), with(0, 400), Expiring::default()] {
+        let valid_between = |start, end| ExpiringCredentials {
+            loaded_once: vec![client_certificate(start, end)],
+            ..ExpiringCredentials::default()
+        };
+        let in_use = in_use_with(valid_between(0, 1000));
+        assert!(in_use.is_replaced_by(&valid_between(400, 2000), at(500)));
+        for in_files in [
+            valid_between(0, 1000),
+            valid_between(600, 2000),
+            valid_between(0, 400),
+            ExpiringCredentials::default(),
+        ] {
             assert!(!in_use.is_replaced_by(&in_files, at(500)), "{in_files:?}");
         }
     }
 
     #[test]
-    fn is_plugin_due_at_the_last_check_before_its_certificate_ends() {
-        let in_use = using(Expiring { of_plugin: Some(client_certificate(0, 1000)), ..Expiring::default() });
-        assert_eq!([930, 950, 90_000].map(|now| in_use.is_plugin_due(at(now))), [false, true, true]);
+    fn a_plugin_certificate_is_renewed_at_the_last_check_before_it_expires() {
+        let in_use = in_use_with(ExpiringCredentials {
+            from_plugin: Some(client_certificate(0, 1000)),
+            ..ExpiringCredentials::default()
+        });
+        assert_eq!(
+            [930, 950, 90_000].map(|now| in_use.plugin_certificate_expires_soon(at(now))),
+            [false, true, true]
+        );
     }
 
     #[test]
-    fn reread_files_follows_a_token_file_and_keeps_the_token_of_a_removed_one() {
+    fn reread_files_loads_a_changed_token_and_keeps_it_if_the_file_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("token");
         let mut config = Config::new("https://server".parse().unwrap());
         config.auth_info.token_file = Some(file.display().to_string());
         std::fs::write(&file, token(r#"{"exp": 20}"#)).unwrap();
-        let in_use = using(Expiring::of(&config, &Origins::default()));
+        let in_use = in_use_with(ExpiringCredentials::of(&config, &Origins::default()));
         let faults_at = |second| {
             in_use.reread_files();
             in_use.faults(at(second)).len()

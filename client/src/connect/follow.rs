@@ -9,13 +9,13 @@ use tokio::{sync::watch, time::sleep};
 use super::{
     ClusterError, Source,
     connection::{Reloader, Session, USER_AGENT},
-    expiry::Expiring,
+    expiry::ExpiringCredentials,
     session,
 };
 
 /// Checks the files of `source` every minute. Returns once the client has been dropped.
-pub(super) async fn files(mut source: Source, reloader: Reloader) {
-    let mut logged = None;
+pub(super) async fn reload_when_files_change(mut source: Source, reloader: Reloader) {
+    let mut logged_failure = None;
     loop {
         sleep(FILE_PERIOD).await;
         if !reloader.is_connected() {
@@ -24,7 +24,7 @@ pub(super) async fn files(mut source: Source, reloader: Reloader) {
         source.in_use.reread_files();
         let needed = needs_new_session(&mut source, Timestamp::now()).await;
         let failure = needed.as_ref().err().map(ToString::to_string);
-        if failure != logged
+        if failure != logged_failure
             && let Some(error) = &failure
         {
             tracing::warn!(
@@ -32,7 +32,7 @@ pub(super) async fn files(mut source: Source, reloader: Reloader) {
                 "the new credentials or CA certificates do not work; keeping the current ones"
             );
         }
-        logged = failure;
+        logged_failure = failure;
         if matches!(needed, Ok(true)) {
             reloader.reload();
         } else {
@@ -46,11 +46,11 @@ pub(super) async fn files(mut source: Source, reloader: Reloader) {
 /// While a cluster's CA is being replaced, the files can contain new certificates that do not work with the server yet. So valid
 /// credentials are replaced only after the server has accepted the new credentials.
 pub(super) async fn needs_new_session(source: &mut Source, now: Timestamp) -> Result<bool, ClusterError> {
-    if source.in_use.is_plugin_due(now) {
+    if source.in_use.plugin_certificate_expires_soon(now) {
         return Ok(true);
     }
     let Some(config) = source.reread() else { return Ok(false) };
-    if !source.in_use.is_replaced_by(&Expiring::of(&config, &source.origins), now) {
+    if !source.in_use.is_replaced_by(&ExpiringCredentials::of(&config, &source.origins), now) {
         return Ok(false);
     }
     let are_current_ones_valid = source.in_use.faults(now).is_empty();

@@ -28,11 +28,11 @@ pub enum FileError {
     /// The kubeconfig selects no context.
     #[error(
         "no current-context is set; use --context or `kubectl config use-context NAME` (available: {})",
-        listed(.0)
+        join_names(.0)
     )]
     NoCurrentContext(Vec<String>),
     /// The selected context does not exist.
-    #[error("context {name:?} does not exist (available: {})", listed(known))]
+    #[error("context {name:?} does not exist (available: {})", join_names(known))]
     UnknownContext {
         /// The selected context.
         name: String,
@@ -55,13 +55,13 @@ pub enum FileError {
     Proxy(#[from] ProxyError),
 }
 
-fn listed(names: &[String]) -> String {
+fn join_names(names: &[String]) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 /// The result of reading a kubeconfig.
 #[derive(Debug)]
-pub(super) struct Read {
+pub(super) struct LoadedKubeconfig {
     /// The settings of the selected context.
     pub(super) config: Config,
     /// The name of that context.
@@ -78,7 +78,7 @@ pub(super) struct Origins {
     pub(super) user: PathBuf,
 }
 
-impl Read {
+impl LoadedKubeconfig {
     /// Logs the settings that are unsafe or may not work.
     pub(super) fn warn(&self) {
         if let Some(user) = &self.undefined_user {
@@ -105,7 +105,7 @@ pub(super) fn read(
     context: Option<&str>,
     server: Option<&http::Uri>,
     environment: &Environment,
-) -> Result<Read, (PathBuf, Box<FileError>)> {
+) -> Result<LoadedKubeconfig, (PathBuf, Box<FileError>)> {
     let (mut merged, mut sources) = (Kubeconfig::default(), Vec::new());
     for file in files {
         let failed = |error: KubeconfigError| (file.clone(), Box::new(FileError::from(error)));
@@ -120,7 +120,7 @@ pub(super) fn read(
             cluster.server = Some(server.to_string());
         }
     }
-    from(merged, &sources, context, environment).map_err(|error| {
+    select_context(merged, &sources, context, environment).map_err(|error| {
         let names: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
         (names.join(":").into(), Box::new(error))
     })
@@ -161,18 +161,18 @@ fn resolve_paths(kubeconfig: &mut Kubeconfig, directory: &Path) {
 }
 
 /// Selects a context of the kubeconfig that was merged from `sources`.
-fn from(
+fn select_context(
     mut kubeconfig: Kubeconfig,
     sources: &[(&Path, Kubeconfig)],
     context: Option<&str>,
     environment: &Environment,
-) -> Result<Read, FileError> {
+) -> Result<LoadedKubeconfig, FileError> {
     if let Some(context) = context {
         kubeconfig.current_context = Some(context.to_owned());
     }
     kubeconfig.clusters.iter_mut().for_each(|named| normalize(&mut named.cluster));
     kubeconfig.auth_infos.iter_mut().for_each(|named| normalize(&mut named.auth_info));
-    let (context, cluster) = current(&kubeconfig)?;
+    let (context, cluster) = current_context_and_cluster(&kubeconfig)?;
     let mut config = cluster_config(cluster, environment)?;
     if let Some(namespace) = &context.namespace {
         config.default_namespace.clone_from(namespace);
@@ -185,7 +185,12 @@ fn from(
         exec.cluster = Some(ExecAuthCluster::try_from(cluster)?);
     }
     let origins = origins(sources, context);
-    Ok(Read { config, context: kubeconfig.current_context.unwrap_or_default(), origins, undefined_user })
+    Ok(LoadedKubeconfig {
+        config,
+        context: kubeconfig.current_context.unwrap_or_default(),
+        origins,
+        undefined_user,
+    })
 }
 
 fn origins(sources: &[(&Path, Kubeconfig)], context: &Context) -> Origins {
@@ -244,7 +249,7 @@ fn normalize<T: Serialize + DeserializeOwned>(section: &mut T) {
 }
 
 /// The current context and its cluster.
-fn current(kubeconfig: &Kubeconfig) -> Result<(&Context, &Cluster), FileError> {
+fn current_context_and_cluster(kubeconfig: &Kubeconfig) -> Result<(&Context, &Cluster), FileError> {
     let known = || kubeconfig.contexts.iter().map(|context| context.name.clone()).collect();
     let name = kubeconfig.current_context.as_deref().filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| FileError::NoCurrentContext(known()))?;
@@ -270,7 +275,7 @@ mod tests {
 
     use super::*;
 
-    const WHOLE: &str = r#"{"current-context": "work", "contexts": [
+    const VALID_KUBECONFIG: &str = r#"{"current-context": "work", "contexts": [
         {"name": "play", "context": {"cluster": "toy", "user": "me"}},
         {"name": "work", "context": {"cluster": "real", "user": "me"}}],
         "clusters": [{"name": "toy", "cluster": {"server": "http://toy:1"}},
@@ -278,23 +283,23 @@ mod tests {
         "users": [{"name": "me", "user": {"token": "t"}}]}"#;
 
     fn read(text: &str) -> Result<Config, FileError> {
-        let read = from(serde_json::from_str(text).unwrap(), &[], None, &Environment::default());
+        let read = select_context(serde_json::from_str(text).unwrap(), &[], None, &Environment::default());
         read.map(|read| read.config)
     }
 
     #[test]
     fn the_current_context_is_selected() {
-        assert_eq!(read(WHOLE).unwrap().cluster_url.to_string(), "https://real:2/");
-        let other = WHOLE.replace(r#""current-context": "work""#, r#""current-context": "play""#);
+        assert_eq!(read(VALID_KUBECONFIG).unwrap().cluster_url.to_string(), "https://real:2/");
+        let other = VALID_KUBECONFIG.replace(r#""current-context": "work""#, r#""current-context": "play""#);
         assert_eq!(read(&other).unwrap().cluster_url.to_string(), "http://toy:1/");
     }
 
     #[test]
     fn an_explicit_context_overrides_the_current_one() {
-        let file = || serde_json::from_str(WHOLE).unwrap();
-        let read = from(file(), &[], Some("play"), &Environment::default()).unwrap();
+        let file = || serde_json::from_str(VALID_KUBECONFIG).unwrap();
+        let read = select_context(file(), &[], Some("play"), &Environment::default()).unwrap();
         assert_eq!((read.context.as_str(), read.config.cluster_url.host()), ("play", Some("toy")));
-        assert!(from(file(), &[], Some("gone"), &Environment::default()).is_err());
+        assert!(select_context(file(), &[], Some("gone"), &Environment::default()).is_err());
     }
 
     #[rstest]
@@ -309,7 +314,7 @@ mod tests {
     #[case::server(r#""server": "https://real:2""#, "", "the cluster \"real\" has no server")]
     #[test]
     fn the_error_names_the_missing_part(#[case] from: &str, #[case] to: &str, #[case] part: &str) {
-        let error = read(&WHOLE.replace(from, to)).unwrap_err().to_string();
+        let error = read(&VALID_KUBECONFIG.replace(from, to)).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
 
@@ -341,16 +346,16 @@ mod tests {
 
     #[test]
     fn an_undefined_user_has_no_credentials() {
-        let config = read(&WHOLE.replace(r#""name": "me""#, r#""name": "you""#)).unwrap();
+        let config = read(&VALID_KUBECONFIG.replace(r#""name": "me""#, r#""name": "you""#)).unwrap();
         assert!(config.auth_info.token.is_none());
     }
 
     #[test]
     fn the_proxy_url_of_the_kubeconfig_is_used() {
-        let own = WHOLE.replace(
+        let with_proxy = VALID_KUBECONFIG.replace(
             r#""server": "https://real:2""#,
             r#""server": "https://real:2", "proxy-url": "http://p:1""#,
         );
-        assert_eq!(read(&own).unwrap().proxy_url.unwrap().to_string(), "http://p:1/");
+        assert_eq!(read(&with_proxy).unwrap().proxy_url.unwrap().to_string(), "http://p:1/");
     }
 }

@@ -49,7 +49,7 @@ use crate::{
 };
 use connection::{Connection, Session};
 use error::{PLACEHOLDER, REACHABLE_WITHIN};
-use expiry::{Expiring, InUse};
+use expiry::{CredentialsInUse, ExpiringCredentials};
 use kubeconfig::Origins;
 use plugin::PluginToken;
 use token_file::TokenFile;
@@ -72,7 +72,7 @@ struct Source {
     content_type: ContentType,
     origins: Origins,
     /// Shared by all clones.
-    in_use: Arc<InUse>,
+    in_use: Arc<CredentialsInUse>,
 }
 
 impl Source {
@@ -91,17 +91,20 @@ impl Source {
             (self.context, self.origins) = (Some(read.context), read.origins);
             read.config
         };
-        let now = &config.cluster_url;
-        if !matches!(now.scheme_str(), Some("http" | "https")) {
-            return Err(ClusterError::Url(now.to_string()));
+        let current_server = &config.cluster_url;
+        if !matches!(current_server.scheme_str(), Some("http" | "https")) {
+            return Err(ClusterError::Url(current_server.to_string()));
         }
         match &self.server {
-            Some(before) if before != now => {
-                return Err(ClusterError::Moved { before: before.to_string(), now: now.to_string() });
+            Some(before) if before != current_server => {
+                return Err(ClusterError::Moved {
+                    before: before.to_string(),
+                    now: current_server.to_string(),
+                });
             }
             Some(_) => {}
             None => {
-                self.server = Some(now.clone());
+                self.server = Some(current_server.clone());
                 plain_http::warn_about_credentials(&config);
             }
         }
@@ -169,10 +172,11 @@ impl From<Option<&Path>> for Place {
 impl Place {
     fn source(self, use_home: bool) -> Source {
         let Self { file, context, server } = self;
-        let files = file.map(|file| vec![file]).or_else(listed_files).unwrap_or_else(|| {
-            let home = std::env::home_dir().map(|home| home.join(".kube/config"));
-            home.into_iter().filter(|file| context.is_some() || (use_home && file.is_file())).collect()
-        });
+        let files =
+            file.map(|file| vec![file]).or_else(files_from_kubeconfig_variable).unwrap_or_else(|| {
+                let home = std::env::home_dir().map(|home| home.join(".kube/config"));
+                home.into_iter().filter(|file| context.is_some() || (use_home && file.is_file())).collect()
+            });
         Source { files, context, address: server, ..Source::default() }
     }
 }
@@ -192,7 +196,7 @@ pub async fn connect_with(
     watched: Watched,
     content_type: ContentType,
 ) -> Result<Client, ClusterError> {
-    let in_use = Arc::new(InUse::monitored());
+    let in_use = Arc::new(CredentialsInUse::monitored());
     let source = Source { content_type, in_use: Arc::clone(&in_use), ..place.into().source(false) };
     let (client, url) = build(source, watched).await?;
     match wait_for_server(&client, &url)
@@ -230,7 +234,7 @@ async fn build(mut source: Source, watched: Watched) -> Result<(Client, String),
 }
 
 /// The files of `KUBECONFIG` that exist, if the variable is set. kubectl skips missing files too.
-fn listed_files() -> Option<Vec<PathBuf>> {
+fn files_from_kubeconfig_variable() -> Option<Vec<PathBuf>> {
     let list = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty())?;
     Some(std::env::split_paths(&list).filter(|file| file.exists()).collect())
 }
@@ -249,7 +253,7 @@ enum WhenRefused {
     Fail,
 }
 
-fn is_refused(error: &kube::Error) -> bool {
+fn is_connection_refused(error: &kube::Error) -> bool {
     let first: &(dyn std::error::Error + 'static) = error;
     let causes = std::iter::successors(Some(first), |error| error.source());
     let mut io_errors = causes.filter_map(|error| error.downcast_ref::<std::io::Error>());
@@ -300,7 +304,7 @@ async fn check_server(client: &Client, url: &str, when_refused: WhenRefused) -> 
             Err(source)
                 if Instant::now() + RETRY_DELAY >= deadline
                     || (when_refused == WhenRefused::Fail
-                        && (is_refused(&source) || tls::cause(&source).is_some())) =>
+                        && (is_connection_refused(&source) || tls::cause(&source).is_some())) =>
             {
                 return Err(ClusterError::Unreachable { url: url.to_owned(), source: Box::new(source) });
             }
@@ -314,16 +318,16 @@ async fn check_server(client: &Client, url: &str, when_refused: WhenRefused) -> 
 /// credential files for renewals.
 async fn client(config: Config, source: Source, watched: Watched) -> Result<Client, ClusterError> {
     let (namespace, content_type) = (config.default_namespace.clone(), source.content_type);
-    let trusted = watch::Sender::new(0);
-    let first = session(config, &source, trusted.clone()).await?;
+    let trusted_generation = watch::Sender::new(0);
+    let first = session(config, &source, trusted_generation.clone()).await?;
     source.in_use.report(Timestamp::now());
     let reloaded_source = source.clone();
     let reload = move || -> BoxFuture<'static, Result<Session, ClusterError>> {
-        Box::pin(reloaded_session(reloaded_source.clone(), trusted.clone()))
+        Box::pin(reloaded_session(reloaded_source.clone(), trusted_generation.clone()))
     };
     let connection = Connection::new(first, Box::new(reload), watched);
     if source.in_use.is_monitored() {
-        tokio::spawn(follow::files(source, connection.reloader()));
+        tokio::spawn(follow::reload_when_files_change(source, connection.reloader()));
     }
     let connection = connection.map_request(move |mut request: Request<Body>| {
         if content_type == ContentType::Json {
@@ -336,9 +340,12 @@ async fn client(config: Config, source: Source, watched: Watched) -> Result<Clie
 
 /// Builds a session from the files as they are now. The credentials that are in use afterwards are reported even if the build fails, so
 /// that the log names an expired certificate as soon as the server rejects it.
-async fn reloaded_session(mut source: Source, trusted: watch::Sender<u64>) -> Result<Session, ClusterError> {
+async fn reloaded_session(
+    mut source: Source,
+    trusted_generation: watch::Sender<u64>,
+) -> Result<Session, ClusterError> {
     let reloaded = match source.read() {
-        Ok(config) => session(config, &source, trusted).await,
+        Ok(config) => session(config, &source, trusted_generation).await,
         Err(error) => Err(error),
     };
     source.in_use.report(Timestamp::now());
@@ -349,13 +356,13 @@ async fn reloaded_session(mut source: Source, trusted: watch::Sender<u64>) -> Re
 async fn session(
     config: Config,
     source: &Source,
-    trusted: watch::Sender<u64>,
+    trusted_generation: watch::Sender<u64>,
 ) -> Result<Session, ClusterError> {
     let url = config.cluster_url.to_string();
-    let mut expiring = Expiring::of(&config, &source.origins);
-    let built = tokio::task::spawn_blocking(move || build_session_blocking(config, trusted)).await;
+    let mut expiring = ExpiringCredentials::of(&config, &source.origins);
+    let built = tokio::task::spawn_blocking(move || build_session_blocking(config, trusted_generation)).await;
     let (session, plugin_certificate) = built.unwrap_or_else(|_| Err(ClusterError::Unsendable(url)))?;
-    expiring.of_plugin = plugin_certificate;
+    expiring.from_plugin = plugin_certificate;
     source.in_use.replace(expiring);
     Ok(session)
 }
@@ -363,7 +370,7 @@ async fn session(
 /// Builds a session, and returns it with the certificate of its plugin, if it has one.
 fn build_session_blocking(
     mut config: Config,
-    trusted: watch::Sender<u64>,
+    trusted_generation: watch::Sender<u64>,
 ) -> Result<(Session, Option<Credential>), ClusterError> {
     let url = config.cluster_url.to_string();
     let unusable = |error| ClusterError::Client { url: url.clone(), source: Box::new(error) };
@@ -395,7 +402,7 @@ fn build_session_blocking(
         // Otherwise the system's CAs are loaded, only to be ignored.
         config.root_cert.get_or_insert_default();
     }
-    let transport = transport::build(&config, identity, plugin, trusted).map_err(unusable)?;
+    let transport = transport::build(&config, identity, plugin, trusted_generation).map_err(unusable)?;
     Ok((Session { transport, token }, plugin_certificate))
 }
 

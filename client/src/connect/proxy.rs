@@ -23,7 +23,7 @@ pub(super) struct Environment {
     /// `HTTP_PROXY`, for HTTP servers.
     http: Option<String>,
     /// `NO_PROXY`: the hosts that are reached directly.
-    bypass: String,
+    no_proxy: String,
 }
 
 impl Environment {
@@ -36,7 +36,7 @@ impl Environment {
         Self {
             https: variable(["HTTPS_PROXY", "https_proxy"]),
             http: variable(["HTTP_PROXY", "http_proxy"]),
-            bypass: variable(["NO_PROXY", "no_proxy"]).unwrap_or_default(),
+            no_proxy: variable(["NO_PROXY", "no_proxy"]).unwrap_or_default(),
         }
     }
 
@@ -46,7 +46,8 @@ impl Environment {
         let Some(proxy) = (if https { &self.https } else { &self.http }) else { return Ok(None) };
         let host = server.host().unwrap_or_default().trim_matches(['[', ']']).to_ascii_lowercase();
         let port = server.port_u16().unwrap_or(if https { 443 } else { 80 });
-        if is_loopback(server) || self.bypass.split(',').any(|entry| matches_host(entry.trim(), &host, port))
+        if is_loopback(server)
+            || self.no_proxy.split(',').any(|entry| matches_host(entry.trim(), &host, port))
         {
             return Ok(None);
         }
@@ -78,20 +79,22 @@ fn matches_host(entry: &str, host: &str, port: u16) -> bool {
     if let Ok(network) = entry.parse::<IpNet>() {
         return host.parse().is_ok_and(|address: IpAddr| network.contains(&address));
     }
-    let (name, wanted) = match entry.rsplit_once(':') {
+    let (name, entry_port) = match entry.rsplit_once(':') {
         // An IPv6 address without brackets has no port, so its last colon is not a separator.
         Some((name, digits)) if !name.contains(':') || name.ends_with(']') => (name, Some(digits)),
         _ => (entry.as_str(), None),
     };
     let name = name.trim_matches(['[', ']']);
-    if name.is_empty() || wanted.is_some_and(|wanted| !wanted.is_empty() && wanted.parse() != Ok(port)) {
+    if name.is_empty()
+        || entry_port.is_some_and(|entry_port| !entry_port.is_empty() && entry_port.parse() != Ok(port))
+    {
         return false;
     }
     if let (Ok(listed), Ok(address)) = (name.parse::<IpAddr>(), host.parse::<IpAddr>()) {
         return listed.to_canonical() == address.to_canonical();
     }
-    let below = name.strip_prefix('*').unwrap_or(name);
-    if let Some(domain) = below.strip_prefix('.') {
+    let without_wildcard = name.strip_prefix('*').unwrap_or(name);
+    if let Some(domain) = without_wildcard.strip_prefix('.') {
         return host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
     }
     host == name || host.strip_suffix(name).is_some_and(|rest| rest.ends_with('.'))
@@ -103,16 +106,16 @@ mod tests {
 
     use super::*;
 
-    fn environment(bypass: &str) -> Environment {
+    fn environment(no_proxy: &str) -> Environment {
         Environment {
             https: Some("http://proxy:3128".into()),
             http: Some("plain:80".into()),
-            bypass: bypass.into(),
+            no_proxy: no_proxy.into(),
         }
     }
 
-    fn proxy(server: &str, bypass: &str) -> Option<String> {
-        let proxy = environment(bypass).proxy_for(&server.parse().unwrap()).unwrap();
+    fn proxy(server: &str, no_proxy: &str) -> Option<String> {
+        let proxy = environment(no_proxy).proxy_for(&server.parse().unwrap()).unwrap();
         proxy.map(|proxy| proxy.to_string())
     }
 
@@ -131,8 +134,8 @@ mod tests {
         assert_eq!(proxy("https://10.0.0.1:6443", "").as_deref(), Some("http://proxy:3128/"));
         assert_eq!(proxy("http://10.0.0.1:8080", "").as_deref(), Some("http://plain:80/"));
         assert!(Environment::default().proxy_for(&Uri::from_static("https://a")).unwrap().is_none());
-        let odd = Environment { https: Some("http://a b".into()), ..Environment::default() };
-        assert!(odd.proxy_for(&Uri::from_static("https://a")).unwrap_err().to_string().contains("a b"));
+        let malformed = Environment { https: Some("http://a b".into()), ..Environment::default() };
+        assert!(malformed.proxy_for(&Uri::from_static("https://a")).unwrap_err().to_string().contains("a b"));
     }
 
     #[test]
@@ -155,8 +158,8 @@ mod tests {
     #[case(" 192.168.0.0/16 , 10.1.0.0/16,", true)]
     #[case("fd00::/8,", false)]
     #[case(",,", false)]
-    fn no_proxy_matches_an_ipv4_address(#[case] bypass: &str, #[case] direct: bool) {
-        assert_eq!(proxy("https://10.1.2.3:6443", bypass).is_none(), direct);
+    fn no_proxy_matches_an_ipv4_address(#[case] no_proxy: &str, #[case] direct: bool) {
+        assert_eq!(proxy("https://10.1.2.3:6443", no_proxy).is_none(), direct);
     }
 
     #[rstest]
@@ -169,8 +172,8 @@ mod tests {
     #[case("ample.org", false)]
     #[case("example.org:8443", false)]
     #[case(".", false)]
-    fn no_proxy_matches_a_host_name(#[case] bypass: &str, #[case] direct: bool) {
-        assert_eq!(proxy("https://K8s.example.org", bypass).is_none(), direct);
+    fn no_proxy_matches_a_host_name(#[case] no_proxy: &str, #[case] direct: bool) {
+        assert_eq!(proxy("https://K8s.example.org", no_proxy).is_none(), direct);
     }
 
     #[rstest]
@@ -179,7 +182,7 @@ mod tests {
     #[case("[fd00::1]:443", false)]
     #[case("fd00:0:0:0:0:0:0:1", true)]
     #[case("fd00::/16", true)]
-    fn no_proxy_matches_an_ipv6_address(#[case] bypass: &str, #[case] direct: bool) {
-        assert_eq!(proxy("https://[fd00::1]:6443", bypass).is_none(), direct);
+    fn no_proxy_matches_an_ipv6_address(#[case] no_proxy: &str, #[case] direct: bool) {
+        assert_eq!(proxy("https://[fd00::1]:6443", no_proxy).is_none(), direct);
     }
 }

@@ -14,31 +14,32 @@ use tokio::sync::watch;
 /// How long a watch may be silent once a newer pool works. The consumer then resumes it at its last version.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Wraps the body of a watch that was opened on pool `generation`. `trusted` is the generation of the oldest pool whose watches may stay
-/// silent. `on_silence` is called if the watch is ended because it was silent.
+/// Wraps the body of a watch that was opened on pool `generation`. `trusted_generation` is the generation of the oldest pool whose watches
+/// may stay silent. `on_silence` is called if the watch is ended because it was silent.
 pub(super) fn end_when_silent(
     body: Box<DynBody>,
     generation: u64,
-    trusted: watch::Receiver<u64>,
+    trusted_generation: watch::Receiver<u64>,
     on_silence: impl FnOnce() + Send + 'static,
 ) -> Box<DynBody> {
-    let state = (body, trusted, on_silence);
-    let frames = futures::stream::unfold(state, move |(mut body, mut trusted, on_silence)| async move {
-        let frame = tokio::select! {
-            biased;
-            frame = body.frame() => frame?,
-            () = superseded_for_a_while(generation, &mut trusted) => {
-                on_silence();
-                return None;
-            }
-        };
-        Some((frame, (body, trusted, on_silence)))
-    });
+    let state = (body, trusted_generation, on_silence);
+    let frames =
+        futures::stream::unfold(state, move |(mut body, mut trusted_generation, on_silence)| async move {
+            let frame = tokio::select! {
+                biased;
+                frame = body.frame() => frame?,
+                () = superseded_for_a_while(generation, &mut trusted_generation) => {
+                    on_silence();
+                    return None;
+                }
+            };
+            Some((frame, (body, trusted_generation, on_silence)))
+        });
     Box::new(StreamBody::new(frames.fuse().boxed()))
 }
 
-async fn superseded_for_a_while(generation: u64, trusted: &mut watch::Receiver<u64>) {
-    if trusted.wait_for(|oldest| *oldest > generation).await.is_err() {
+async fn superseded_for_a_while(generation: u64, trusted_generation: &mut watch::Receiver<u64>) {
+    if trusted_generation.wait_for(|oldest| *oldest > generation).await.is_err() {
         // The transport is gone, so no other pool will follow.
         std::future::pending::<()>().await;
     }
@@ -56,13 +57,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_watch_ends_only_if_a_newer_pool_works_and_it_delivers_nothing() {
         let (events, frames) = futures::channel::mpsc::unbounded();
-        let trusted = watch::Sender::new(1);
+        let trusted_generation = watch::Sender::new(1);
         let (report, reported) = std::sync::mpsc::channel();
         let on_silence = move || report.send(()).unwrap();
-        let mut body = end_when_silent(Box::new(StreamBody::new(frames)), 1, trusted.subscribe(), on_silence);
+        let mut body =
+            end_when_silent(Box::new(StreamBody::new(frames)), 1, trusted_generation.subscribe(), on_silence);
         assert!(timeout(10 * IDLE_TIMEOUT, body.frame()).await.is_err(), "an idle watch stays open");
 
-        trusted.send_replace(2);
+        trusted_generation.send_replace(2);
         for _ in 0..4 {
             assert!(timeout(IDLE_TIMEOUT / 2, body.frame()).await.is_err());
             events.unbounded_send(Ok(Frame::data(Bytes::from("event")))).unwrap();

@@ -11,7 +11,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::{error::missing_in_pod, *};
+use super::{error::describe_in_cluster_error, *};
 
 /// Starts a server for one request. Its task returns the head of that request.
 async fn serve(response: &'static str, credentials: AuthInfo) -> (Client, JoinHandle<String>) {
@@ -36,11 +36,11 @@ async fn serve(response: &'static str, credentials: AuthInfo) -> (Client, JoinHa
 #[case::of_its_own(Some("somebody"), "somebody")]
 #[case::of_the_process(None, connection::USER_AGENT)]
 #[tokio::test]
-async fn a_request_has_one_user_agent(#[case] own: Option<&str>, #[case] expected: &str) {
+async fn a_request_has_one_user_agent(#[case] custom_agent: Option<&str>, #[case] expected: &str) {
     let (client, head) = serve("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}", AuthInfo::default()).await;
     let mut request = http::Request::get("/version");
-    if let Some(own) = own {
-        request = request.header(http::header::USER_AGENT, own);
+    if let Some(custom_agent) = custom_agent {
+        request = request.header(http::header::USER_AGENT, custom_agent);
     }
     client.request_text(request.body(Vec::new()).unwrap()).await.unwrap();
     let head = head.await.unwrap();
@@ -55,7 +55,7 @@ async fn a_request_has_one_user_agent(#[case] own: Option<&str>, #[case] expecte
 #[case::authentication_is_not_ready(401, 5, true)]
 #[case::wrong_credentials(401, usize::MAX, false)]
 #[tokio::test(start_paused = true)]
-async fn only_a_lasting_401_prevents_the_start(
+async fn startup_fails_only_if_the_server_keeps_returning_401(
     #[case] code: u16,
     #[case] times: usize,
     #[case] starts: bool,
@@ -73,12 +73,12 @@ async fn only_a_lasting_401_prevents_the_start(
 #[case::alone(None)]
 #[case::beside_another("older".parse().ok())]
 #[tokio::test]
-async fn a_token_file_is_sent_without_its_line_ending(#[case] beside: Option<String>) {
+async fn a_token_file_is_sent_without_its_line_ending(#[case] inline_token: Option<String>) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "secret\n").unwrap();
     let credentials = AuthInfo {
-        token: beside.map(Into::into),
+        token: inline_token.map(Into::into),
         token_file: Some(file.display().to_string()),
         ..AuthInfo::default()
     };
@@ -99,7 +99,7 @@ fn the_inline_token_is_used_if_the_token_file_is_missing() {
 }
 
 /// Returns the error of connecting with `command` as the credential plugin.
-async fn of_plugin(command: &str) -> String {
+async fn plugin_error(command: &str) -> String {
     let exec = ExecConfig {
         command: Some(command.to_owned()),
         install_hint: Some("get it\n  from us\n".into()),
@@ -115,7 +115,7 @@ async fn of_plugin(command: &str) -> String {
 
 #[tokio::test]
 async fn a_plugin_failure_reports_the_install_hint_or_stderr() {
-    let missing = of_plugin("/nowhere/login").await;
+    let missing = plugin_error("/nowhere/login").await;
     for part in ["\"/nowhere/login\"", "No such file", "get it from us"] {
         assert!(missing.contains(part), "{missing}");
     }
@@ -123,7 +123,7 @@ async fn a_plugin_failure_reports_the_install_hint_or_stderr() {
     let program = dir.path().join("login");
     std::fs::write(&program, "#!/bin/sh\necho no session >&2\necho log in first >&2\nexit 3\n").unwrap();
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).unwrap();
-    let failing = of_plugin(&program.display().to_string()).await;
+    let failing = plugin_error(&program.display().to_string()).await;
     assert!(
         failing.ends_with("login\" of the kubeconfig failed (exit status: 3): no session log in first"),
         "{failing}"
@@ -143,13 +143,13 @@ async fn waiting_for_a_silent_server_times_out() {
 #[test]
 fn in_cluster_errors_name_the_missing_variable_or_file() {
     let unset = InClusterError::ReadEnvironmentVariable(std::env::VarError::NotPresent);
-    assert!(missing_in_pod(&unset).contains("KUBERNETES_SERVICE_HOST"));
+    assert!(describe_in_cluster_error(&unset).contains("KUBERNETES_SERVICE_HOST"));
     let file = InClusterError::ReadDefaultNamespace(std::io::ErrorKind::NotFound.into());
-    assert!(missing_in_pod(&file).contains("serviceaccount/namespace"));
+    assert!(describe_in_cluster_error(&file).contains("serviceaccount/namespace"));
 }
 
-/// Starts a server that accepts any request that carries the token in the file `wanted`.
-async fn server_with_token(wanted: PathBuf) -> String {
+/// Starts a server that accepts any request that carries the token in the file `accepted_token_file`.
+async fn server_with_token(accepted_token_file: PathBuf) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
@@ -159,10 +159,10 @@ async fn server_with_token(wanted: PathBuf) -> String {
             while !head.ends_with(b"\r\n\r\n") {
                 head.push(stream.read_u8().await.unwrap());
             }
-            let token = std::fs::read_to_string(&wanted).unwrap();
-            let has =
+            let token = std::fs::read_to_string(&accepted_token_file).unwrap();
+            let has_token =
                 String::from_utf8(head).unwrap().contains(&format!("authorization: Bearer {token}\r\n"));
-            let (status, body) = if has {
+            let (status, body) = if has_token {
                 (
                     "200 OK",
                     r#"{"gitVersion": "v1", "major": "1", "minor": "36", "gitCommit": "", "gitTreeState": "",
@@ -196,8 +196,8 @@ async fn is_accepted(client: &Client) -> bool {
 }
 
 /// Returns the user section of a kubeconfig: either an inline token, or a plugin in `dir` that prints the expected token.
-fn user(dir: &Path, command: bool, token: &str) -> String {
-    if !command {
+fn user(dir: &Path, use_plugin: bool, token: &str) -> String {
+    if !use_plugin {
         return format!(r#"{{"token": "{token}"}}"#);
     }
     let program = dir.join("login");
@@ -213,16 +213,16 @@ fn user(dir: &Path, command: bool, token: &str) -> String {
 #[case::in_the_file(false)]
 #[case::from_a_command(true)]
 #[tokio::test]
-async fn credentials_are_reloaded_after_a_rejection(#[case] command: bool) {
+async fn credentials_are_reloaded_after_a_rejection(#[case] use_plugin: bool) {
     let dir = tempfile::tempdir().unwrap();
-    let (wanted, file) = (dir.path().join("wanted"), dir.path().join("kubeconfig"));
-    std::fs::write(&wanted, "one").unwrap();
-    let url = server_with_token(wanted.clone()).await;
-    write_kubeconfig(&file, &url, &user(dir.path(), command, "one"), "c");
+    let (accepted_token_file, file) = (dir.path().join("wanted"), dir.path().join("kubeconfig"));
+    std::fs::write(&accepted_token_file, "one").unwrap();
+    let url = server_with_token(accepted_token_file.clone()).await;
+    write_kubeconfig(&file, &url, &user(dir.path(), use_plugin, "one"), "c");
     let client = connect(Some(file.as_path()), Watched::default()).await.unwrap();
-    std::fs::write(&wanted, "two").unwrap();
+    std::fs::write(&accepted_token_file, "two").unwrap();
     // The current context changes too, but the client must keep the one that it was started with.
-    write_kubeconfig(&file, &url, &user(dir.path(), command, "two"), "d");
+    write_kubeconfig(&file, &url, &user(dir.path(), use_plugin, "two"), "d");
     assert!(!is_accepted(&client).await, "a command is not run for each request");
     let accepted = async { while !is_accepted(&client).await {} };
     tokio::time::timeout(Duration::from_mins(1), accepted).await.unwrap();
@@ -250,17 +250,17 @@ async fn a_hanging_plugin_does_not_block_the_runtime() {
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).unwrap();
     let user = r#"{"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "./login", "interactiveMode": "Never"}}"#;
     write_kubeconfig(&file, "http://127.0.0.1:1", user, "c");
-    let go = dir.path().join("go");
-    let other = async {
-        while !go.exists() {
+    let fifo = dir.path().join("go");
+    let plugin_started = async {
+        while !fifo.exists() {
             tokio::task::yield_now().await;
         }
     };
     tokio::select! {
         connected = connect(Some(file.as_path()), Watched::default()) => panic!("{:?}", connected.err()),
-        () = other => {}
+        () = plugin_started => {}
     }
-    std::fs::write(&go, "").unwrap();
+    std::fs::write(&fifo, "").unwrap();
 }
 
 #[tokio::test]
@@ -278,21 +278,21 @@ async fn a_token_that_is_invalid_in_a_header_is_an_error() {
 #[tokio::test]
 async fn a_plugin_runs_again_only_when_its_token_has_expired(#[case] seconds_left: i64, #[case] runs: usize) {
     let dir = tempfile::tempdir().unwrap();
-    let at = |name| dir.path().join(name);
-    std::fs::write(at("wanted"), "one").unwrap();
-    let url = server_with_token(at("wanted")).await;
+    let path_of = |name| dir.path().join(name);
+    std::fs::write(path_of("wanted"), "one").unwrap();
+    let url = server_with_token(path_of("wanted")).await;
     let expiry = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds_left);
     // Later tokens have no expiry.
     let script = format!(
         r#"[ -e "$RUNS" ] || more=', "expirationTimestamp": "{expiry}"'; echo >> "$RUNS"; printf '{{"status": {{"token": "one"%s}}}}' "$more""#
     );
-    let user = serde_json::json!({"exec": {"command": "sh", "args": ["-c", script], "env": [{"name": "RUNS", "value": at("runs")}]}});
-    write_kubeconfig(&at("kubeconfig"), &url, &user.to_string(), "c");
-    let client = connect(Some(at("kubeconfig").as_path()), Watched::default()).await.unwrap();
+    let user = serde_json::json!({"exec": {"command": "sh", "args": ["-c", script], "env": [{"name": "RUNS", "value": path_of("runs")}]}});
+    write_kubeconfig(&path_of("kubeconfig"), &url, &user.to_string(), "c");
+    let client = connect(Some(path_of("kubeconfig").as_path()), Watched::default()).await.unwrap();
     for _ in 0..5 {
         assert!(is_accepted(&client).await);
     }
-    assert_eq!(std::fs::read_to_string(at("runs")).unwrap().lines().count(), runs);
+    assert_eq!(std::fs::read_to_string(path_of("runs")).unwrap().lines().count(), runs);
 }
 
 #[test]
@@ -367,9 +367,9 @@ fn write_kubeconfig_with_certificate(file: &Path, server: &str, year: i32) {
 #[tokio::test]
 async fn a_rejection_names_the_file_and_the_date_of_an_expired_certificate() {
     let dir = tempfile::tempdir().unwrap();
-    let [wanted, file] = ["wanted", "kubeconfig"].map(|name| dir.path().join(name));
-    std::fs::write(&wanted, "another").unwrap();
-    write_kubeconfig_with_certificate(&file, &server_with_token(wanted).await, 2020);
+    let [accepted_token_file, file] = ["wanted", "kubeconfig"].map(|name| dir.path().join(name));
+    std::fs::write(&accepted_token_file, "another").unwrap();
+    write_kubeconfig_with_certificate(&file, &server_with_token(accepted_token_file).await, 2020);
     let error = connect_as_kubectl(Some(file.as_path()), Watched::default()).await.err().unwrap().to_string();
     let fault = format!("the client certificate from {} expired at 2020-01-01T00:00:00Z", file.display());
     assert!(error.ends_with(&format!("rejected the credentials: Unauthorized; {fault}")), "{error}");
@@ -387,21 +387,21 @@ async fn an_expired_certificate_is_logged_and_its_renewal_is_loaded_without_a_re
     write_kubeconfig_with_certificate(&file, "http://127.0.0.1:1", 2020);
     let source = Source {
         files: vec![other, file.clone()],
-        in_use: Arc::new(InUse::monitored()),
+        in_use: Arc::new(CredentialsInUse::monitored()),
         ..Source::default()
     };
     let _client = build(source, Watched::default()).await.unwrap();
-    let end = || {
+    let certificate_expiry = || {
         let credential =
             service_tls::expiry::monitored().into_iter().find(|found| Path::new(&found.file) == file);
         credential.unwrap().validity.not_after.to_string()
     };
     sleep(3 * FILE_PERIOD).await;
-    assert_eq!(end(), "2020-01-01T00:00:00Z");
+    assert_eq!(certificate_expiry(), "2020-01-01T00:00:00Z");
 
     write_kubeconfig_with_certificate(&file, "http://127.0.0.1:1", 2200);
     sleep(3 * FILE_PERIOD).await;
-    assert_eq!(end(), "2200-01-01T00:00:00Z");
+    assert_eq!(certificate_expiry(), "2200-01-01T00:00:00Z");
     let text = std::fs::read_to_string(log).unwrap();
     let line =
         format!("the client certificate has expired; renew it file={file:?} not_after=2020-01-01T00:00:00Z");
@@ -413,11 +413,11 @@ async fn valid_credentials_are_replaced_only_by_ones_that_the_server_accepts() {
     use base64::prelude::*;
 
     let dir = tempfile::tempdir().unwrap();
-    let [wanted, file] = ["wanted", "kubeconfig"].map(|name| dir.path().join(name));
+    let [accepted_token_file, file] = ["wanted", "kubeconfig"].map(|name| dir.path().join(name));
     let [old, new] = [r#"{"exp": 8000000000}"#, r#"{"exp": 9000000000}"#]
         .map(|claims| format!("header.{}.signature", BASE64_URL_SAFE_NO_PAD.encode(claims)));
-    std::fs::write(&wanted, &old).unwrap();
-    let url = server_with_token(wanted.clone()).await;
+    std::fs::write(&accepted_token_file, &old).unwrap();
+    let url = server_with_token(accepted_token_file.clone()).await;
     write_kubeconfig(&file, &url, &user(dir.path(), false, &old), "c");
     let mut source = Source { files: vec![file.clone()], ..Source::default() };
     let _client = build(source.clone(), Watched::default()).await.unwrap();
@@ -425,6 +425,6 @@ async fn valid_credentials_are_replaced_only_by_ones_that_the_server_accepts() {
     write_kubeconfig(&file, &url, &user(dir.path(), false, &new), "c");
     let too_early = follow::needs_new_session(&mut source, Timestamp::now()).await;
     assert!(matches!(too_early, Err(ClusterError::Refused { .. })), "{too_early:?}");
-    std::fs::write(&wanted, &new).unwrap();
+    std::fs::write(&accepted_token_file, &new).unwrap();
     assert!(follow::needs_new_session(&mut source, Timestamp::now()).await.unwrap());
 }

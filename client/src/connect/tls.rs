@@ -101,7 +101,7 @@ pub(super) fn server_expiry(error: &kube::Error) -> Option<String> {
 
 /// Returns a suffix for an error message, which names the rustls limitation that can cause `error` although the same kubeconfig works with
 /// kubectl.
-pub(super) fn limit(error: &kube::Error) -> &'static str {
+pub(super) fn rustls_limitation(error: &kube::Error) -> &'static str {
     match cause(error) {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::Other(_),

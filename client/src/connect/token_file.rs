@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 /// usually needed immediately.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum length of the file. No server accepts a longer header (`DefaultMaxHeaderBytes` of Go's net/http).
-const LONGEST: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Why a file provides no token.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ pub enum TokenFileError {
     #[error("{0} is not a regular file")]
     NoFile(PathBuf),
     /// The file is too long for a request header.
-    #[error("{0} does not contain a valid token: it is longer than {LONGEST} bytes")]
+    #[error("{0} does not contain a valid token: it is longer than {MAX_FILE_BYTES} bytes")]
     TooLong(PathBuf),
     /// The file's content is not a valid header value.
     #[error("{file} does not contain a valid token: {source}")]
@@ -52,12 +52,12 @@ pub enum TokenFileError {
 /// A token file, and the token that was last read from it.
 pub(super) struct TokenFile {
     path: PathBuf,
-    last: Mutex<Last>,
+    last: Mutex<CachedToken>,
 }
 
-struct Last {
+struct CachedToken {
     header: HeaderValue,
-    read: Instant,
+    read_at: Instant,
 }
 
 impl TokenFile {
@@ -65,15 +65,15 @@ impl TokenFile {
     pub(super) fn open(path: impl Into<PathBuf>, now: Instant) -> Result<Self, TokenFileError> {
         let path = path.into();
         let header = read(&path)?;
-        Ok(Self { path, last: Mutex::new(Last { header, read: now }) })
+        Ok(Self { path, last: Mutex::new(CachedToken { header, read_at: now }) })
     }
 
     /// Returns the value of the `Authorization` header. If the file can no longer be read, the previous token is kept. client-go does the
     /// same, to support files that are deliberately removed after startup.
     pub(super) fn authorization(&self, now: Instant) -> HeaderValue {
         let mut last = self.last.lock();
-        if now.saturating_duration_since(last.read) >= RELOAD_INTERVAL {
-            last.read = now;
+        if now.saturating_duration_since(last.read_at) >= RELOAD_INTERVAL {
+            last.read_at = now;
             match read(&self.path) {
                 Ok(header) => last.header = header,
                 Err(error) => {
@@ -101,8 +101,8 @@ pub(super) fn read(path: &Path) -> Result<HeaderValue, TokenFileError> {
     }
     let mut text = String::new();
     let opened = File::open(path).map_err(failed)?;
-    opened.take(LONGEST + 1).read_to_string(&mut text).map_err(failed)?;
-    if text.len() as u64 > LONGEST {
+    opened.take(MAX_FILE_BYTES + 1).read_to_string(&mut text).map_err(failed)?;
+    if text.len() as u64 > MAX_FILE_BYTES {
         return Err(TokenFileError::TooLong(file()));
     }
     let token = text.trim();
@@ -138,8 +138,8 @@ mod tests {
         assert_eq!(at(39), "Bearer two");
         assert_eq!(at(40), "Bearer three");
         assert!(at(41).is_sensitive());
-        for nothing in [String::new(), "x".repeat(2 << 20)] {
-            std::fs::write(&path, nothing).unwrap();
+        for invalid_content in [String::new(), "x".repeat(2 << 20)] {
+            std::fs::write(&path, invalid_content).unwrap();
             assert_eq!(at(60), "Bearer three");
         }
     }

@@ -45,13 +45,13 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 /// Unanswered probes after which a connection is closed.
 const KEEPALIVE_PROBES: u32 = 2;
 /// Idle time before an HTTP/2 ping, and the wait for its reply. Unlike keepalive probes, pings cross TCP load balancers.
-const PING: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// Limit for the TCP handshake, short so that the kernel's SYN backoff does not outlast an outage.
-const TCP_CONNECT: Duration = Duration::from_secs(5);
+const TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit for name resolution and the TCP, proxy and TLS handshakes together.
-const CONNECT: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Limit for response headers. kube-apiserver gives up on a request after 60 s.
-const HEADERS: Duration = Duration::from_secs(65);
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(65);
 /// A request that its caller abandons after this long is assumed to have been sent on a dead connection.
 const SUSPECT_AFTER: Duration = Duration::from_secs(2);
 /// Minimum time between two warnings about lost connections.
@@ -63,18 +63,18 @@ const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 /// Concurrent writes on the HTTP/2 connection. A server may allow only 100 streams, and slow writes must not delay the Lease.
 const MULTIPLEXED_WRITES: usize = 32;
 /// The maximum number of times that a request is resent because its connection closed before the server accepted it.
-const RESENDS: usize = 5;
+const MAX_RESENDS: usize = 5;
 
 /// Sends requests to one server, adding its base URL and credentials.
 pub(super) type Transport = BoxService<Request<Body>, Response<Box<DynBody>>, BoxError>;
 
-/// Builds the transport for `config`. The transports of one client share `trusted`, so that the client's watches move to the newest
-/// transport.
+/// Builds the transport for `config`. The transports of one client share `trusted_generation`, so that the client's watches move to
+/// the newest transport.
 pub(super) fn build(
     config: &Config,
     identity: Option<CertifiedKey>,
     plugin: Option<PluginToken>,
-    trusted: watch::Sender<u64>,
+    trusted_generation: watch::Sender<u64>,
 ) -> Result<Transport, kube::Error> {
     let auth = config.auth_layer()?;
     let mut tls = config.rustls_client_config()?;
@@ -83,23 +83,23 @@ pub(super) fn build(
     }
     let name = server_name(config)?;
     let new_pool = match config.proxy_url.as_ref().map(|url| (url, url.scheme_str())) {
-        None => pools(tls, &name, tcp()),
-        Some((url, Some("socks5"))) => pools(tls, &name, socks(url)),
+        None => pool_factory(tls, &name, tcp()),
+        Some((url, Some("socks5"))) => pool_factory(tls, &name, socks(url)),
         Some((url, Some("http" | "https"))) => {
             let proxy = HttpsConnector::new(tcp(), tls.clone(), false, Arc::clone(&name));
-            pools(tls, &name, tunnel(url, proxy))
+            pool_factory(tls, &name, tunnel(url, proxy))
         }
         Some((url, _)) => {
             return Err(kube::Error::ProxyProtocolUnsupported { proxy_url: Box::new(url.clone()) });
         }
     };
-    let generation = *trusted.borrow() + 1;
-    let state = Mutex::new(State { pool: new_pool(), generation, first_trusted: 0, warned: None });
+    let generation = *trusted_generation.borrow() + 1;
+    let state = Mutex::new(State { pool: new_pool(), generation, first_trusted: 0, last_warning: None });
     let connections = Arc::new(Connections {
         new_pool,
         state,
-        streams: Semaphore::new(MULTIPLEXED_WRITES),
-        trusted,
+        multiplexed_write_permits: Semaphore::new(MULTIPLEXED_WRITES),
+        trusted_generation,
         plugin,
         is_exposed: plain_http::is_exposed(config),
     });
@@ -115,7 +115,7 @@ fn tcp() -> HttpConnector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(TCP_CONNECT));
+    tcp.set_connect_timeout(Some(TCP_CONNECT_TIMEOUT));
     tcp.set_keepalive(Some(KEEPALIVE));
     tcp.set_keepalive_interval(Some(KEEPALIVE));
     tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
@@ -173,7 +173,7 @@ type Pool = Box<dyn Fn(Request<Body>, bool) -> ResponseFuture + Send>;
 /// Creates an empty pool.
 type NewPool = Box<dyn Fn() -> Pool + Send + Sync>;
 
-fn pools<C>(http1: ClientConfig, name: &NameResolver, connector: C) -> NewPool
+fn pool_factory<C>(http1: ClientConfig, name: &NameResolver, connector: C) -> NewPool
 where
     C: Service<Uri> + Clone + Send + Sync + 'static,
     C::Response: Connection + Read + Write + Send + Unpin + 'static,
@@ -188,15 +188,15 @@ where
     let [reads, writes] = [(connector.clone(), http2), (connector, http1)].map(|(connector, tls)| {
         let mut connector =
             TimeoutConnector::new(HttpsConnector::new(connector, tls, false, Arc::clone(name)));
-        connector.set_connect_timeout(Some(CONNECT));
+        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         connector
     });
     Box::new(move || -> Pool {
         let mut builder = Client::builder(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
-            .http2_keep_alive_interval(PING)
-            .http2_keep_alive_timeout(PING)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .http2_keep_alive_timeout(PING_INTERVAL)
             .http2_keep_alive_while_idle(true)
             .http2_initial_stream_window_size(STREAM_WINDOW)
             .http2_initial_connection_window_size(CONNECTION_WINDOW);
@@ -215,12 +215,12 @@ where
 struct Connections {
     new_pool: NewPool,
     state: Mutex<State>,
-    streams: Semaphore,
+    multiplexed_write_permits: Semaphore,
     plugin: Option<PluginToken>,
     /// Whether requests reach another host without TLS.
     is_exposed: bool,
     /// The generation of the oldest pool whose watches may stay open. It advances only after a successful response.
-    trusted: watch::Sender<u64>,
+    trusted_generation: watch::Sender<u64>,
 }
 
 struct State {
@@ -229,7 +229,7 @@ struct State {
     generation: u64,
     /// One more than the generation of the newest pool on which a request hung. Older pools may lead to a server that has lost etcd.
     first_trusted: u64,
-    warned: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 impl Connections {
@@ -246,38 +246,38 @@ impl Connections {
             .headers()
             .get(header::CONTENT_TYPE)
             .is_some_and(|media| media == ContentType::Protobuf.as_str());
-        let stream = is_protobuf.then(|| self.streams.try_acquire().ok()).flatten();
+        let write_permit = is_protobuf.then(|| self.multiplexed_write_permits.try_acquire().ok()).flatten();
         // A renewal of the Lease is what shows that the watches' server still works.
         let is_lease = request.uri().path().contains("/apis/coordination.k8s.io/");
-        let multiplexed = stream.is_some() || is_lease || request.method() == Method::GET;
+        let multiplexed = write_permit.is_some() || is_lease || request.method() == Method::GET;
         let is_watch =
             request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "watch=true"));
         let (generation, first_trusted) = {
             let state = self.state.lock();
             (state.generation, state.first_trusted)
         };
-        let response = until_accepted(request, |request| (self.state.lock().pool)(request, multiplexed));
-        let mut waiting = Waiting { connections: &self, generation, since: Some(Instant::now()) };
-        let Ok(response) = timeout(HEADERS, response).await else {
-            return Err(format!("timed out after {HEADERS:?}").into());
+        let response = send_until_accepted(request, |request| (self.state.lock().pool)(request, multiplexed));
+        let mut pending = PendingRequest { connections: &self, generation, since: Some(Instant::now()) };
+        let Ok(response) = timeout(HEADERS_TIMEOUT, response).await else {
+            return Err(format!("timed out after {HEADERS_TIMEOUT:?}").into());
         };
-        waiting.since = None;
-        drop((waiting, stream));
+        pending.since = None;
+        drop((pending, write_permit));
         let response = response.inspect_err(|_| self.replace_pool(generation))?;
         // Whatever the reason for a new HTTP/2 connection, Lease renewals use it from now on, so the watches must move to it too.
         let first_trusted = if response.version() == Version::HTTP_2 { generation } else { first_trusted };
-        if response.status().is_success() && *self.trusted.borrow() < first_trusted {
-            self.trusted.send_modify(|oldest| *oldest = first_trusted.max(*oldest));
+        if response.status().is_success() && *self.trusted_generation.borrow() < first_trusted {
+            self.trusted_generation.send_modify(|oldest| *oldest = first_trusted.max(*oldest));
         }
-        let trusted = self.trusted.subscribe();
+        let trusted_generation = self.trusted_generation.subscribe();
         Ok(response.map(|body| {
             let connections = Arc::clone(&self);
             let body: Box<DynBody> = Box::new(body.map_err(move |error| {
-                connections.lost(generation, &with_causes(&error));
+                connections.report_lost_connection(generation, &with_causes(&error));
                 BoxError::from(error)
             }));
             if is_watch {
-                end_when_silent(body, generation, trusted, move || self.report_silence(generation))
+                end_when_silent(body, generation, trusted_generation, move || self.report_silence(generation))
             } else {
                 body
             }
@@ -305,27 +305,27 @@ impl Connections {
     fn report_silence(&self, generation: u64) {
         let has_hung = generation < self.state.lock().first_trusted;
         if has_hung {
-            self.lost(generation, "a request timed out, and a watch delivers nothing");
+            self.report_lost_connection(generation, "a request timed out, and a watch delivers nothing");
         }
     }
 
-    fn lost(&self, generation: u64, why: &str) {
+    fn report_lost_connection(&self, generation: u64, why: &str) {
         self.replace_pool(generation);
         let mut state = self.state.lock();
-        if state.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
-            state.warned = Some(Instant::now());
+        if state.last_warning.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            state.last_warning = Some(Instant::now());
             tracing::warn!(why, "lost the connection to the API server; reconnecting");
         }
     }
 }
 
 /// Repeats a request that the server has certainly not processed, as Go's HTTP client does. That is safe even for a create.
-async fn until_accepted(
+async fn send_until_accepted(
     request: Request<Body>,
     send: impl Fn(Request<Body>) -> ResponseFuture,
 ) -> <ResponseFuture as Future>::Output {
     let (parts, body) = request.into_parts();
-    for _ in 0..RESENDS {
+    for _ in 0..MAX_RESENDS {
         let Some(copy) = body.try_clone() else { break };
         match send(Request::from_parts(parts.clone(), copy)).await {
             Err(error) if is_unprocessed(&error) => {}
@@ -344,13 +344,13 @@ fn is_unprocessed(error: &(dyn Error + 'static)) -> bool {
 }
 
 /// A request that is waiting for its response. When a caller's own timeout expires, the only sign here is that this value is dropped.
-struct Waiting<'a> {
+struct PendingRequest<'a> {
     connections: &'a Connections,
     generation: u64,
     since: Option<Instant>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         if self.since.is_some_and(|since| since.elapsed() >= SUSPECT_AFTER) {
             self.connections.distrust_pool(self.generation);
@@ -398,7 +398,7 @@ mod tests {
         tokio::spawn(serve(listener, last_accepted_stream));
         let client = Client::builder(TokioExecutor::new()).http2_only(true).build_http::<Body>();
         let request = Request::post(url).body(Body::from(b"object".to_vec())).unwrap();
-        let response = until_accepted(request, |request| client.request(request)).await;
+        let response = send_until_accepted(request, |request| client.request(request)).await;
         assert_eq!(response.is_ok(), is_repeated, "{response:?}");
     }
 }

@@ -26,12 +26,12 @@ struct RequestLabels {
 type ByVerb = Family<RequestLabels, Histogram, fn() -> Histogram>;
 
 /// Creates a histogram of request durations in seconds.
-fn seconds() -> Histogram {
+fn duration_histogram() -> Histogram {
     Histogram::new([0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0])
 }
 
 /// Creates a histogram of body sizes, from 64 bytes to 16 MiB.
-fn bytes() -> Histogram {
+fn size_histogram() -> Histogram {
     Histogram::new([
         64.0,
         256.0,
@@ -55,7 +55,7 @@ pub struct RequestMetrics {
     duration: ByVerb,
     sent: ByVerb,
     received: ByVerb,
-    limited: ByVerb,
+    rate_limiter_wait: ByVerb,
 }
 
 impl Default for RequestMetrics {
@@ -72,10 +72,10 @@ impl RequestMetrics {
         let new = Self {
             host: Arc::default(),
             responses: Family::default(),
-            duration: Family::new_with_constructor(seconds),
-            sent: Family::new_with_constructor(bytes),
-            received: Family::new_with_constructor(bytes),
-            limited: Family::new_with_constructor(seconds),
+            duration: Family::new_with_constructor(duration_histogram),
+            sent: Family::new_with_constructor(size_histogram),
+            received: Family::new_with_constructor(size_histogram),
+            rate_limiter_wait: Family::new_with_constructor(duration_histogram),
         };
         registry.register("rest_client_requests", "Requests to the API server", new.responses.clone());
         for (name, help, family) in [
@@ -85,7 +85,7 @@ impl RequestMetrics {
             (
                 "rate_limiter_duration_seconds",
                 "Time spent waiting for the --kube-api-qps limit",
-                &new.limited,
+                &new.rate_limiter_wait,
             ),
         ] {
             registry.register(format!("rest_client_{name}"), help, family.clone());
@@ -139,6 +139,6 @@ impl RequestMetrics {
 
     /// Records how long the rate limiter delayed a request.
     pub fn limited(&self, method: &Method, waited: Duration) {
-        self.limited.get_or_create(&self.request_labels(method)).observe(waited.as_secs_f64());
+        self.rate_limiter_wait.get_or_create(&self.request_labels(method)).observe(waited.as_secs_f64());
     }
 }

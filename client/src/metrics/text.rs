@@ -14,7 +14,7 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// # Errors
 /// If a metric cannot be written.
 pub fn exposition(registry: &Registry) -> Result<String, std::fmt::Error> {
-    let mut open = String::new();
-    encode(&mut open, registry)?;
-    Ok(service_api::metrics_text::plain(&open))
+    let mut open_metrics = String::new();
+    encode(&mut open_metrics, registry)?;
+    Ok(service_api::metrics_text::plain(&open_metrics))
 }

@@ -161,7 +161,7 @@ impl<K: Watched> Lenient<K> {
     /// Decodes protobuf. `partial` is true for a `PartialObjectMetadata`.
     pub(crate) fn of_protobuf(raw: &[u8], partial: bool) -> Self {
         let read = match K::PROTOBUF.filter(|_| !partial || K::METADATA_ONLY) {
-            Some(whole) => whole(raw).map(Box::new).map(Read::Whole),
+            Some(decoder) => decoder(raw).map(Box::new).map(Read::Whole),
             None => decode::<PartialObjectMetadata, MetaWire>(raw).map(Box::new).map(Read::Partial),
         };
         let unreadable = |error: String| Read::Unreadable(Box::new((Identified::salvage(raw), error)));
@@ -170,7 +170,7 @@ impl<K: Watched> Lenient<K> {
 
     /// Like [`Self::of_protobuf`], but `None` if a string is not UTF-8. The server stores such strings, and repairs them only when it
     /// encodes JSON.
-    pub(crate) fn of_protobuf_text(raw: &[u8], partial: bool) -> Option<Self> {
+    pub(crate) fn of_protobuf_if_utf8(raw: &[u8], partial: bool) -> Option<Self> {
         let object = Self::of_protobuf(raw, partial);
         // prost exposes the kind of an error only in its message.
         if matches!(&object.read, Read::Unreadable(unreadable) if unreadable.1.contains("not UTF-8")) {
@@ -264,15 +264,19 @@ mod tests {
         let of_text = |text: &str| -> Lenient<PodWire> {
             serde_json::from_str(&serde_json::Value::from(text).to_string()).unwrap()
         };
-        let odd = of_text(r#"{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":7}"#);
-        let Read::Unreadable(unreadable) = &odd.read else { panic!("{odd:?}") };
+        let undecodable =
+            of_text(r#"{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":7}"#);
+        let Read::Unreadable(unreadable) = &undecodable.read else { panic!("{undecodable:?}") };
         assert_eq!(
-            (unreadable.0.namespace.as_str(), unreadable.0.name.as_str(), odd.version()),
+            (unreadable.0.namespace.as_str(), unreadable.0.name.as_str(), undecodable.version()),
             ("n", "odd", "8")
         );
-        for nothing in ["3", "[]", "null", "\"x\"", "", r#"{"metadata":3}"#] {
-            let odd = of_text(nothing);
-            assert!(matches!(odd.read, Read::Unreadable(_)) || nothing == "[]", "{nothing}: {odd:?}");
+        for not_a_pod in ["3", "[]", "null", "\"x\"", "", r#"{"metadata":3}"#] {
+            let undecodable = of_text(not_a_pod);
+            assert!(
+                matches!(undecodable.read, Read::Unreadable(_)) || not_a_pod == "[]",
+                "{not_a_pod}: {undecodable:?}"
+            );
         }
         let whole = of_text(r#"{"metadata":{"name":"a\n","resourceVersion":"8"}}"#);
         assert!(matches!(&whole.read, Read::Whole(pod) if pod.metadata.name == "a\n"), "{whole:?}");
@@ -280,8 +284,8 @@ mod tests {
 
     #[test]
     fn an_undecodable_object_is_an_error_unless_it_is_quoted() {
-        for odd in [r#"{"status":7}"#, "7", "null"] {
-            assert!(serde_json::from_str::<Lenient<PodWire>>(odd).is_err(), "{odd}");
+        for undecodable in [r#"{"status":7}"#, "7", "null"] {
+            assert!(serde_json::from_str::<Lenient<PodWire>>(undecodable).is_err(), "{undecodable}");
         }
     }
 

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_survives_any_other_field() {
+    fn the_load_balancer_address_is_kept_when_other_fields_do_not_decode() {
         let balancer = json!({"ingress": [{"ip": "192.0.2.1"}]});
         let mut object = json!({
             "metadata": {"name": "a", "labels": 7, "generation": []},

@@ -69,20 +69,23 @@ pub fn from_repaired<K: DeserializeOwned>(json: &[u8]) -> Result<K, Error> {
 /// # Errors
 /// If the text is not JSON.
 pub fn parse(json: &[u8]) -> Result<Value, Error> {
-    serde_json::from_slice(json).or_else(|_| Ok(upper_levels(serde_json::from_slice(json)?, KEPT_LEVELS)))
+    serde_json::from_slice(json).or_else(|_| Ok(truncate_nesting(serde_json::from_slice(json)?, KEPT_LEVELS)))
 }
 
 /// The value, with `{}` in place of each part that is still too deep after `levels` levels.
-fn upper_levels(raw: &RawValue, levels: usize) -> Value {
+fn truncate_nesting(raw: &RawValue, levels: usize) -> Value {
     if let Ok(whole) = serde_json::from_str(raw.get()) {
         return whole;
     }
     if levels > 0 {
         if let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(raw.get()) {
-            return fields.into_iter().map(|(key, field)| (key, upper_levels(field, levels - 1))).collect();
+            return fields
+                .into_iter()
+                .map(|(key, field)| (key, truncate_nesting(field, levels - 1)))
+                .collect();
         }
         if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(raw.get()) {
-            return items.into_iter().map(|item| upper_levels(item, levels - 1)).collect();
+            return items.into_iter().map(|item| truncate_nesting(item, levels - 1)).collect();
         }
     }
     Value::Object(serde_json::Map::new())
@@ -236,7 +239,7 @@ mod tests {
     #[case(r#"{"metadata": {"creationTimestamp": "2030-13-01T00:00:00Z"}}"#)]
     #[case(r#"{"status": {"conditions": [7]}}"#)]
     #[case(r#"{"metadata": "#)]
-    fn other_errors_remain_and_keep_their_position(#[case] text: &str) {
+    fn errors_that_cannot_be_repaired_are_returned_with_their_position(#[case] text: &str) {
         assert_eq!(from_slice::<Service>(text.as_bytes()).unwrap_err().line(), 1);
     }
 }

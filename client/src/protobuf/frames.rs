@@ -49,7 +49,10 @@ mod tests {
     #[case(64 << 20, Ok(false))]
     #[case((64 << 20) + 1, Err(DecodeError::Oversized))]
     #[case(u32::MAX, Err(DecodeError::Oversized))]
-    fn a_claimed_length_is_not_allocated(#[case] length: u32, #[case] expected: Result<bool, DecodeError>) {
+    fn pop_frame_does_not_allocate_the_length_that_a_header_declares(
+        #[case] length: u32,
+        #[case] expected: Result<bool, DecodeError>,
+    ) {
         let mut data = BytesMut::from(&[&length.to_be_bytes()[..], b"abc"].concat()[..]);
         assert_eq!(pop_frame(&mut data).map(|event| event.is_some()), expected);
         assert!(data.capacity() < 1024);

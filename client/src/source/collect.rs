@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::error::{DumpError, Problem, without_position};
-use super::piece::{Entry, Object, Origin, with_comment};
+use super::piece::{Entry, Object, Origin, report_comment_instead};
 use super::summary::{Summary, Unread};
 use super::{limits, locate};
 
@@ -110,7 +110,7 @@ fn is_misspelled(group: &str, kind: &str) -> bool {
 }
 
 /// Rewords serde's error for a number or boolean in place of a string. YAML reads `1.0` as 1, and `yes` as true.
-fn needs_quotes(text: &[u8], field: &str, error: &str) -> Option<String> {
+fn missing_quotes_message(text: &[u8], field: &str, error: &str) -> Option<String> {
     if !error.ends_with("`, expected a string") {
         return None;
     }
@@ -137,10 +137,11 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    pub(super) fn take(&mut self, entry: Entry, sink: &mut Sink<'_>) -> Result<(), DumpError> {
-        let is_costly = matches!(&entry, Entry::Damaged { problem, .. } if problem.is_costly());
-        match self.take_strictly(entry, sink) {
-            Err(error) if self.origin.keep_going && !is_costly => {
+    pub(super) fn process(&mut self, entry: Entry, sink: &mut Sink<'_>) -> Result<(), DumpError> {
+        let was_slow_to_reject =
+            matches!(&entry, Entry::Damaged { problem, .. } if problem.was_slow_to_reject());
+        match self.process_strictly(entry, sink) {
+            Err(error) if self.origin.keep_going && !was_slow_to_reject => {
                 self.summary.unread.push(Unread::of_error(error)?);
             }
             outcome => outcome?,
@@ -148,7 +149,7 @@ impl Collector {
         Ok(())
     }
 
-    fn take_strictly(&mut self, entry: Entry, sink: &mut Sink<'_>) -> Result<(), DumpError> {
+    fn process_strictly(&mut self, entry: Entry, sink: &mut Sink<'_>) -> Result<(), DumpError> {
         match entry {
             Entry::Start(origin) => {
                 *self = Self { origin, summary: std::mem::take(&mut self.summary), ..Self::default() }
@@ -167,7 +168,7 @@ impl Collector {
                 self.untyped.push(Object { yaml: None, ..item });
             }
             Entry::Document(object) => {
-                if !self.offer(&object, sink)? {
+                if !self.deliver_if_object(&object, sink)? {
                     self.summary.skipped_documents += 1;
                 }
             }
@@ -202,7 +203,7 @@ impl Collector {
         }
         let of_items = list.head.of_items();
         if let Some(head) = &of_items {
-            self.summary.cover(head.group_version().0, &head.kind);
+            self.summary.record_kind(head.group_version().0, &head.kind);
         }
         let mut is_unrelated = !std::mem::take(&mut self.has_items) && list.head.kind.is_empty();
         self.untyped_bytes = 0;
@@ -212,7 +213,7 @@ impl Collector {
                 self.outline(&item)?;
                 return Err(Problem::Missing("kind").at(&self.origin.name, item.line));
             }
-            is_unrelated |= !self.offer(&item, sink)?;
+            is_unrelated |= !self.deliver_if_object(&item, sink)?;
         }
         self.summary.skipped_documents += usize::from(is_unrelated);
         self.next_page = metadata(&list.json).next_page.filter(|token| !token.is_empty());
@@ -227,7 +228,7 @@ impl Collector {
     }
 
     /// Passes a document to the sink if it is a Kubernetes object. Returns whether the document was passed on.
-    fn offer(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<bool, DumpError> {
+    fn deliver_if_object(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<bool, DumpError> {
         let head = &object.head;
         if !head.is_complete() {
             let Outline { metadata, spec } = self.outline(object)?;
@@ -262,12 +263,12 @@ impl Collector {
     }
 
     fn syntax_error(&self, object: &Object, error: &serde_json::Error) -> DumpError {
-        let (above, problem) = with_comment(
+        let (line_offset, problem) = report_comment_instead(
             &object.json,
             error.line().saturating_sub(1),
             Problem::Json(without_position(error)),
         );
-        problem.at(&self.origin.name, object.line + above)
+        problem.at(&self.origin.name, object.line + line_offset)
     }
 
     fn deliver(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<(), DumpError> {
@@ -276,7 +277,7 @@ impl Collector {
         self.summary.objects += 1;
         let file = &self.origin.name;
         if !self.summary.has(group, &head.kind) {
-            self.summary.cover(group, &head.kind);
+            self.summary.record_kind(group, &head.kind);
             if is_misspelled(group, &head.kind) {
                 self.summary.warn(
                     file,
@@ -304,7 +305,7 @@ impl Collector {
             // An error without a position may start with the path of its field.
             let field = reason.split(": ").next().unwrap_or_default();
             let line = item.line_of(field);
-            let reason = needs_quotes(object.text(), field, &reason).unwrap_or(reason);
+            let reason = missing_quotes_message(object.text(), field, &reason).unwrap_or(reason);
             let name = metadata(json).name.unwrap_or_default();
             Problem::Object { kind: head.kind.clone(), name, reason }.at(file, line)
         })

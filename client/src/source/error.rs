@@ -76,7 +76,7 @@ pub(super) enum Problem {
 
 impl Problem {
     /// Whether the text took long to reject, so that reading must not continue with more text that could be equally slow.
-    pub(super) const fn is_costly(&self) -> bool {
+    pub(super) const fn was_slow_to_reject(&self) -> bool {
         matches!(self, Self::Aliases | Self::TooManyNodes | Self::TreeTooLarge)
     }
 

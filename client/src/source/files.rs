@@ -102,13 +102,13 @@ fn run(
     let (walked, collected) = in_order(
         |submit| {
             let mut walker =
-                Walker { submit, options, batch: Vec::new(), weight: 0, templates: HashSet::new() };
+                Walker { submit, options, batch: Vec::new(), batch_bytes: 0, templates: HashSet::new() };
             let outcome = walk(&mut walker);
             (walker.submit)(walker.batch);
             outcome
         },
         |pieces| converter.convert(pieces),
-        |entries: Vec<Entry>| entries.into_iter().try_for_each(|entry| collector.take(entry, sink)),
+        |entries: Vec<Entry>| entries.into_iter().try_for_each(|entry| collector.process(entry, sink)),
     )
     .map_err(DumpError::Thread)?;
     // If both failed, report the collector's error, because it occurred earlier in the input.
@@ -126,7 +126,7 @@ struct Walker<'a, 'b> {
     submit: &'a mut Submit<'b, Vec<Piece>>,
     options: Options<'a>,
     batch: Vec<Piece>,
-    weight: usize,
+    batch_bytes: usize,
     /// The template directories of the Helm charts seen so far.
     templates: HashSet<PathBuf>,
 }
@@ -146,15 +146,16 @@ impl Walker<'_, '_> {
                     if is_hidden(entry.path()) || self.skip_if_excluded(entry.path()) {
                         entries.skip_current_dir();
                     }
-                    if is_hidden(entry.path()) { self.skip(root) } else { Ok(()) }
+                    if is_hidden(entry.path()) { self.record_skipped_file(root) } else { Ok(()) }
                 }
                 Ok(entry) if (self.options.is_excluded)(entry.path()) => Ok(()),
                 Ok(entry)
-                    if entry.file_type().is_file() && self.wants(entry.path(), &name_of(entry.path())) =>
+                    if entry.file_type().is_file()
+                        && self.should_read(entry.path(), &name_of(entry.path())) =>
                 {
                     self.open(entry.path(), self.discovered(name_of(entry.path())))
                 }
-                Ok(_) => self.skip(root),
+                Ok(_) => self.record_skipped_file(root),
                 Err(error) => {
                     let path = error.path().unwrap_or(root).to_owned();
                     // Link loops and dangling links to logs hide no objects.
@@ -162,13 +163,13 @@ impl Walker<'_, '_> {
                         (path.is_dir() || has_extension(&path)) && !(self.options.is_excluded)(&path);
                     match error.into_io_error().filter(|_| is_relevant) {
                         Some(source) => Err(DumpError::Read { file: name_of(&path), source }),
-                        None => self.skip(root),
+                        None => self.record_skipped_file(root),
                     }
                 }
             };
             match outcome {
                 Err(error) if self.options.keep_going && !has_stopped(&error) => {
-                    self.unread(Unread::of_error(error)?);
+                    self.record_unread(Unread::of_error(error)?);
                 }
                 outcome => outcome?,
             }
@@ -184,18 +185,18 @@ impl Walker<'_, '_> {
         if (self.options.is_rendered)(path) {
             return false;
         }
-        let Some(own) = Kustomization::at(path).filter(|own| !path.is_dir() || !own.is_plain()) else {
+        let Some(found) = Kustomization::at(path).filter(|found| !path.is_dir() || !found.is_plain()) else {
             return false;
         };
-        self.unread(Unread::kustomization(name_of(own.file())));
+        self.record_unread(Unread::kustomization(name_of(found.file())));
         true
     }
 
     /// Whether to read a file of a directory or archive.
-    fn wants(&mut self, path: &Path, name: &str) -> bool {
+    fn should_read(&mut self, path: &Path, name: &str) -> bool {
         if path.ends_with("Chart.yaml") {
             self.templates.insert(path.with_file_name("templates"));
-            self.unread(Unread::chart(name.to_owned()));
+            self.record_unread(Unread::chart(name.to_owned()));
         }
         has_extension(path)
             && !is_hidden(path)
@@ -206,11 +207,11 @@ impl Walker<'_, '_> {
         Origin { name, discovered: true, keep_going: self.options.keep_going }
     }
 
-    fn unread(&mut self, unread: Unread) {
+    fn record_unread(&mut self, unread: Unread) {
         self.batch.push(Piece::Entry(Entry::Unread(unread)));
     }
 
-    fn skip(&mut self, within: &Path) -> Result<(), DumpError> {
+    fn record_skipped_file(&mut self, within: &Path) -> Result<(), DumpError> {
         self.add(Piece::Entry(Entry::SkippedFile))
             .map_err(|source| DumpError::Read { file: name_of(within), source })
     }
@@ -221,9 +222,14 @@ impl Walker<'_, '_> {
     }
 
     fn file(&mut self, reader: &mut dyn Read, origin: &Arc<Origin>) -> Result<(), DumpError> {
-        let meter = Meter::default();
-        self.unpack(&mut Metered { reader, count: &meter.stored, meter: &meter }, origin, &meter, 0)
-            .map_err(|source| DumpError::Read { file: origin.name.clone(), source })
+        let byte_counts = ByteCounts::default();
+        self.unpack(
+            &mut CountingReader { reader, count: &byte_counts.read_from_file, byte_counts: &byte_counts },
+            origin,
+            &byte_counts,
+            0,
+        )
+        .map_err(|source| DumpError::Read { file: origin.name.clone(), source })
     }
 
     /// Unpacks one layer of gzip or tar, which is recognized by its content. If the input is neither, splits it as text.
@@ -231,7 +237,7 @@ impl Walker<'_, '_> {
         &mut self,
         reader: &mut dyn Read,
         origin: &Arc<Origin>,
-        meter: &Meter,
+        byte_counts: &ByteCounts,
         layers: usize,
     ) -> io::Result<()> {
         if layers > limits::LAYERS {
@@ -247,9 +253,12 @@ impl Walker<'_, '_> {
             )));
         }
         if start.starts_with(GZIP) {
-            let mut inflated =
-                Metered { reader: &mut MultiGzDecoder::new(reader), count: &meter.inflated, meter };
-            return self.unpack(&mut inflated, origin, meter, layers + 1);
+            let mut inflated = CountingReader {
+                reader: &mut MultiGzDecoder::new(reader),
+                count: &byte_counts.inflated,
+                byte_counts,
+            };
+            return self.unpack(&mut inflated, origin, byte_counts, layers + 1);
         }
         if !matches!(start.get(TAR_MAGIC_AT..), Some(b"ustar\x0000" | b"ustar  \0")) {
             self.add(Piece::Entry(Entry::Start(Arc::clone(origin))))?;
@@ -270,9 +279,9 @@ impl Walker<'_, '_> {
                     "the files of this kustomization are read unrendered; extract it for `kubectl kustomize`";
                 self.add(Piece::Entry(Entry::Start(Arc::new(self.discovered(name)))))?;
                 self.add(Piece::Entry(Entry::Warning { line: 1, message: message.to_owned() }))?;
-            } else if kind.is_file() && self.wants(&path, &name) {
+            } else if kind.is_file() && self.should_read(&path, &name) {
                 let origin = Arc::new(self.discovered(name));
-                self.unpack(&mut member, &origin, meter, layers + 1)?;
+                self.unpack(&mut member, &origin, byte_counts, layers + 1)?;
             } else if !kind.is_dir() {
                 self.add(Piece::Entry(Entry::SkippedFile))?;
             }
@@ -283,11 +292,11 @@ impl Walker<'_, '_> {
 
     /// Adds a piece to the batch, and submits the batch when it is full. Fails once the collector has stopped.
     fn add(&mut self, piece: Piece) -> io::Result<()> {
-        self.weight += piece.weight();
+        self.batch_bytes += piece.size_in_bytes();
         self.batch.push(piece);
-        if self.weight >= BATCH_BYTES {
+        if self.batch_bytes >= BATCH_BYTES {
             // The queue limits the number of jobs, not bytes. So a large batch is followed by empty jobs, which fill more of the queue.
-            let jobs = std::mem::take(&mut self.weight).div_ceil(JOB_BYTES);
+            let jobs = std::mem::take(&mut self.batch_bytes).div_ceil(JOB_BYTES);
             if !(0..jobs).all(|_| (self.submit)(std::mem::take(&mut self.batch))) {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
@@ -298,24 +307,26 @@ impl Walker<'_, '_> {
 
 /// Bytes read from one file, and bytes decompressed from them in all layers.
 #[derive(Default)]
-struct Meter {
-    stored: Cell<u64>,
+struct ByteCounts {
+    read_from_file: Cell<u64>,
     inflated: Cell<u64>,
 }
 
-/// Adds what it reads to one of the meter's counts and enforces the limits.
-struct Metered<'a> {
+/// Adds what it reads to one of the byte counts and enforces the limits.
+struct CountingReader<'a> {
     reader: &'a mut dyn Read,
     count: &'a Cell<u64>,
-    meter: &'a Meter,
+    byte_counts: &'a ByteCounts,
 }
 
-impl Read for Metered<'_> {
+impl Read for CountingReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.reader.read(buffer)?;
         self.count.set(self.count.get() + length as u64);
-        let allowed = self.meter.stored.get().saturating_mul(limits::INFLATION_RATIO);
-        if self.meter.inflated.get() > allowed.clamp(limits::INFLATION_ALLOWANCE, limits::INFLATED_BYTES) {
+        let allowed = self.byte_counts.read_from_file.get().saturating_mul(limits::INFLATION_RATIO);
+        if self.byte_counts.inflated.get()
+            > allowed.clamp(limits::INFLATION_ALLOWANCE, limits::INFLATED_BYTES)
+        {
             return Err(io::Error::other(format!(
                 "the decompressed size exceeds the limit of {} GiB or {} times the file; decompress it first",
                 limits::INFLATED_BYTES >> 30,

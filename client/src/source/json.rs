@@ -6,7 +6,7 @@ use super::limits;
 use super::piece::{Piece, Role, Text};
 
 /// The length of the run at the start of `text` that has no quote or bracket.
-fn plain(text: &[u8]) -> usize {
+fn length_before_delimiter(text: &[u8]) -> usize {
     /// Most of kubectl's output is indentation.
     const SPACES: &[u8; 8] = b"        ";
     let mut at = 0;
@@ -76,13 +76,13 @@ impl JsonSplitter {
     }
 
     fn scan(&mut self, chunk: &[u8], pieces: &mut Vec<Piece>) -> Result<Step, Problem> {
-        let (mut at, mut stored) = (0, 0);
+        let (mut at, mut stored_up_to) = (0, 0);
         while at < chunk.len() {
             if self.in_string {
-                at += self.string(&chunk[at..]);
+                at += self.advance_in_string(&chunk[at..]);
                 continue;
             }
-            at += plain(&chunk[at..]);
+            at += length_before_delimiter(&chunk[at..]);
             let Some(&byte) = chunk.get(at) else { break };
             at += 1;
             if byte == b'"' {
@@ -91,15 +91,15 @@ impl JsonSplitter {
             }
             let opens = matches!(byte, b'{' | b'[');
             // The depth outside this bracket. Pieces start and end only near the top level.
-            let outside = if opens { self.depth } else { self.depth.saturating_sub(1) };
-            self.depth = outside + usize::from(opens);
-            if outside > 2 && outside != limits::DEPTH {
+            let outer_depth = if opens { self.depth } else { self.depth.saturating_sub(1) };
+            self.depth = outer_depth + usize::from(opens);
+            if outer_depth > 2 && outer_depth != limits::DEPTH {
                 continue;
             }
-            self.store(&chunk[stored..at - 1])?;
-            stored = at;
+            self.store(&chunk[stored_up_to..at - 1])?;
+            stored_up_to = at;
             if opens {
-                self.open(byte, outside)?;
+                self.open(byte, outer_depth)?;
             } else {
                 self.close(byte, pieces)?;
             }
@@ -109,11 +109,11 @@ impl JsonSplitter {
                 return Ok(Step::Ended(at));
             }
         }
-        self.store(&chunk[stored..]).map(|()| Step::NeedsMore)
+        self.store(&chunk[stored_up_to..]).map(|()| Step::NeedsMore)
     }
 
     /// Advances inside a string; returns the number of bytes consumed.
-    fn string(&mut self, text: &[u8]) -> usize {
+    fn advance_in_string(&mut self, text: &[u8]) -> usize {
         if std::mem::take(&mut self.escaped) {
             return 1;
         }
@@ -123,15 +123,16 @@ impl JsonSplitter {
         found + 1
     }
 
-    fn open(&mut self, bracket: u8, outside: usize) -> Result<(), Problem> {
-        if outside == limits::DEPTH {
+    fn open(&mut self, bracket: u8, outer_depth: usize) -> Result<(), Problem> {
+        if outer_depth == limits::DEPTH {
             return self.start_dropping(bracket);
         }
-        if self.items_depth == Some(outside) {
+        if self.items_depth == Some(outer_depth) {
             self.item = Some(Text { bytes: Vec::new(), line: self.line, is_json: true });
         }
-        let starts_items =
-            bracket == b'[' && !self.is_list && (outside == 0 || (outside == 1 && self.is_at_items()));
+        let starts_items = bracket == b'['
+            && !self.is_list
+            && (outer_depth == 0 || (outer_depth == 1 && self.is_at_items()));
         self.store(&[bracket])?;
         if starts_items {
             (self.is_list, self.items_depth) = (true, Some(self.depth));

@@ -110,8 +110,8 @@ pub fn all_kustomizations(
     root: &Path,
     is_excluded: &dyn Fn(&Path) -> bool,
 ) -> io::Result<Vec<Kustomization>> {
-    let own = Kustomization::at(root);
-    let root = own.as_ref().map_or(root, Kustomization::directory);
+    let at_root = Kustomization::at(root);
+    let root = at_root.as_ref().map_or(root, Kustomization::directory);
     let mut all = Vec::new();
     let entries = WalkDir::new(root).sort_by_file_name().into_iter();
     for entry in entries.filter_entry(|entry| entry.file_name() != ".git" && !is_excluded(entry.path())) {
@@ -127,7 +127,8 @@ pub fn all_kustomizations(
 #[must_use]
 pub fn top_level(all: &[Kustomization]) -> Vec<Kustomization> {
     let bases: HashSet<PathBuf> = all.iter().flat_map(Kustomization::bases).collect();
-    let is_base =
-        |own: &Kustomization| own.directory().canonicalize().is_ok_and(|path| bases.contains(&path));
-    all.iter().filter(|own| !own.is_component() && !is_base(own)).cloned().collect()
+    let is_base = |candidate: &Kustomization| {
+        candidate.directory().canonicalize().is_ok_and(|path| bases.contains(&path))
+    };
+    all.iter().filter(|candidate| !candidate.is_component() && !is_base(candidate)).cloned().collect()
 }

@@ -30,31 +30,33 @@ pub(super) fn parse(text: &str) -> Result<Value, (usize, Problem)> {
     };
     serde_saphyr::from_str_with_options(text, options).map(with_integers).map_err(|error| {
         let line = error.location().and_then(|location| usize::try_from(location.line()).ok()).unwrap_or(1);
-        let above = line.min(text.lines().count()).saturating_sub(1);
+        let line_offset = line.min(text.lines().count()).saturating_sub(1);
         let is_template = |line: &str| line.contains("{{") && line.contains("}}");
         match problem(&error) {
-            Problem::Yaml(_) if text.lines().nth(above).is_some_and(is_template) => {
-                (above, Problem::Template)
+            Problem::Yaml(_) if text.lines().nth(line_offset).is_some_and(is_template) => {
+                (line_offset, Problem::Template)
             }
-            Problem::Yaml(cause) => match text.lines().take(above + 1).position(has_misplaced_no_break_space)
-            {
-                Some(above) => {
-                    (above, Problem::Yaml("found a no-break space (U+00A0); use a normal space".to_owned()))
+            Problem::Yaml(cause) => {
+                match text.lines().take(line_offset + 1).position(has_misplaced_no_break_space) {
+                    Some(line_offset) => (
+                        line_offset,
+                        Problem::Yaml("found a no-break space (U+00A0); use a normal space".to_owned()),
+                    ),
+                    None => (line_offset, Problem::Yaml(cause)),
                 }
-                None => (above, Problem::Yaml(cause)),
-            },
-            problem => (above, problem),
+            }
+            problem => (line_offset, problem),
         }
     })
 }
 
 /// Converts whole floating-point numbers to integers, because kubectl sends `80.0` as `80`.
 fn with_integers(mut value: Value) -> Value {
-    let mut open = vec![&mut value];
-    while let Some(value) = open.pop() {
+    let mut unvisited = vec![&mut value];
+    while let Some(value) = unvisited.pop() {
         match value {
-            Value::Array(items) => open.extend(items),
-            Value::Object(fields) => open.extend(fields.values_mut()),
+            Value::Array(items) => unvisited.extend(items),
+            Value::Object(fields) => unvisited.extend(fields.values_mut()),
             Value::Number(number) if number.is_f64() => {
                 if let Some(Ok(whole)) = number.to_string().strip_suffix(".0").map(str::parse::<i64>) {
                     *number = whole.into();

@@ -205,7 +205,7 @@ where
         let mut pieces = Vec::new();
         step = splitter.push(chunk, &mut pieces);
         for entry in Converter::default().convert(pieces) {
-            collector.take(entry, &mut |item| sink(item)).map_err(|error| match error {
+            collector.process(entry, &mut |item| sink(item)).map_err(|error| match error {
                 DumpError::Text { reason, .. } => invalid(reason),
                 error => invalid(error.to_string()),
             })?;

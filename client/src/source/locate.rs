@@ -11,7 +11,7 @@ type Position = (usize, usize);
 struct Level {
     is_mapping: bool,
     /// The length of the path of this mapping or sequence.
-    path: usize,
+    path_length: usize,
     /// Children so far; in a mapping, keys and values alternate.
     children: usize,
 }
@@ -28,7 +28,7 @@ fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), value: &mut dy
         let (line, column) = (span.start.line(), span.start.col());
         let key: &str = match &event {
             Event::MappingEnd | Event::SequenceEnd => {
-                path.truncate(open.pop().map_or(0, |level| level.path));
+                path.truncate(open.pop().map_or(0, |level| level.path_length));
                 visit(&path, (line, column + 1));
                 continue;
             }
@@ -38,7 +38,7 @@ fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), value: &mut dy
         };
         if let Some(parent) = open.last_mut() {
             if !parent.is_mapping || parent.children.is_multiple_of(2) {
-                path.truncate(parent.path);
+                path.truncate(parent.path_length);
                 let dot = if path.is_empty() { "" } else { "." };
                 let _ = if parent.is_mapping {
                     write!(path, "{dot}{key}")
@@ -56,7 +56,7 @@ fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), value: &mut dy
         }
         let is_mapping = matches!(event, Event::MappingStart(..));
         if is_mapping || matches!(event, Event::SequenceStart(..)) {
-            open.push(Level { is_mapping, path: path.len(), children: 0 });
+            open.push(Level { is_mapping, path_length: path.len(), children: 0 });
         }
     }
 }
@@ -76,15 +76,15 @@ pub(super) fn field_of(json: &[u8], error: &serde_json::Error) -> String {
 
 /// The number of lines above a field, or above the field's closest ancestor if the text lacks the field.
 pub(super) fn lines_above(text: &str, field: &str) -> usize {
-    let (mut longest, mut above) = (0, 0);
+    let (mut longest, mut line_offset) = (0, 0);
     walk(text, &mut |path, (line, _)| {
         let is_on_path =
             field.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']));
         if is_on_path && path.len() > longest {
-            (longest, above) = (path.len(), line - 1);
+            (longest, line_offset) = (path.len(), line - 1);
         }
     });
-    above
+    line_offset
 }
 
 /// The scalar at `field`, as it is written.

@@ -54,7 +54,7 @@ pub(super) fn in_order<T: Send, R: Send, G: Send, E>(
 mod tests {
     use super::*;
 
-    fn all(submit: &mut Submit<'_, u32>) -> usize {
+    fn submit_all(submit: &mut Submit<'_, u32>) -> usize {
         (0..1000).take_while(|number| submit(*number)).count()
     }
 
@@ -65,14 +65,15 @@ mod tests {
             consumed.push(result);
             Ok::<(), ()>(())
         };
-        assert_eq!(in_order(all, |number| number * 2, consume).unwrap(), (1000, Ok(())));
+        assert_eq!(in_order(submit_all, |number| number * 2, consume).unwrap(), (1000, Ok(())));
         assert_eq!(consumed, (0..1000).map(|number| number * 2).collect::<Vec<_>>());
     }
 
     #[test]
     fn the_producer_stops_when_the_consumer_fails() {
         let (output, consumed) =
-            in_order(all, |number| number, |result| if result < 5 { Ok(()) } else { Err(result) }).unwrap();
+            in_order(submit_all, |number| number, |result| if result < 5 { Ok(()) } else { Err(result) })
+                .unwrap();
         assert_eq!(consumed, Err(5));
         assert!(output < 1000, "{output}");
     }

@@ -98,7 +98,7 @@ impl Object {
 
 impl Piece {
     /// The approximate number of bytes that the piece occupies.
-    pub(super) fn weight(&self) -> usize {
+    pub(super) fn size_in_bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
                 Self::Text(_, text) => text.bytes.len(),
@@ -123,7 +123,7 @@ impl Converter {
                 Piece::Entry(entry) => entries.push(entry),
                 Piece::Text(role, text) => self.convert_text(role, text, &mut entries),
             }
-            if matches!(entries.last(), Some(Entry::Damaged { resembles_object: true, problem, .. }) if problem.is_costly())
+            if matches!(entries.last(), Some(Entry::Damaged { resembles_object: true, problem, .. }) if problem.was_slow_to_reject())
             {
                 // Reading stops at this entry.
                 break;
@@ -134,24 +134,24 @@ impl Converter {
 
     fn convert_text(&self, role: Role, text: Text, entries: &mut Vec<Entry>) {
         let line = text.line;
-        let fitting = |json: Option<Vec<u8>>| {
+        let check_tree_size = |json: Option<Vec<u8>>| {
             if fits_as_tree(json.as_ref().unwrap_or(&text.bytes)) {
                 Ok(json)
             } else {
                 Err((0, Problem::TreeTooLarge))
             }
         };
-        let (json, yaml) = match self.to_json(&role, &text).and_then(fitting) {
+        let (json, yaml) = match self.to_json(&role, &text).and_then(check_tree_size) {
             Ok(Some(json)) => (json, Some(text.bytes)),
             Ok(None) => (without_indentation(text.bytes), None),
-            Err((above, problem)) => {
+            Err((line_offset, problem)) => {
                 let has = |word: &str| memchr::memmem::find(&text.bytes, word.as_bytes()).is_some();
                 // Match these names only as keys. They are also ordinary words, which occur in the comments of a tsconfig.json.
                 let has_key = |key: &str| has(&format!("{key}:")) || has(&format!("\"{key}\""));
                 let resembles_object =
                     has("apiVersion") || (has_key("metadata") && (has_key("kind") || has_key("namespace")));
-                let (above, problem) = with_comment(&text.bytes, above, problem);
-                return entries.push(Entry::Damaged { line: line + above, problem, resembles_object });
+                let (line_offset, problem) = report_comment_instead(&text.bytes, line_offset, problem);
+                return entries.push(Entry::Damaged { line: line + line_offset, problem, resembles_object });
             }
         };
         let object = |json: Vec<u8>, yaml| Object { head: Head::read(&json), json, yaml, line };
@@ -174,7 +174,7 @@ impl Converter {
                 Ok(_) => Ok(None),
                 Err(error) => {
                     let problem = Problem::Json(without_position(&error));
-                    match with_comment(&text.bytes, error.line().saturating_sub(1), problem) {
+                    match report_comment_instead(&text.bytes, error.line().saturating_sub(1), problem) {
                         // YAML would take the comment for a part of the next key.
                         comment @ (_, Problem::Comment) => Err(comment),
                         // Flow-style YAML can start like JSON.
@@ -186,13 +186,14 @@ impl Converter {
     }
 
     fn yaml_to_json(&self, bytes: &[u8]) -> Result<Vec<u8>, (usize, Problem)> {
-        let not_text = |at: usize| (memchr::memchr_iter(b'\n', &bytes[..at]).count(), Problem::Encoding);
-        let text = std::str::from_utf8(bytes).map_err(|error| not_text(error.valid_up_to()))?;
+        let encoding_error =
+            |at: usize| (memchr::memchr_iter(b'\n', &bytes[..at]).count(), Problem::Encoding);
+        let text = std::str::from_utf8(bytes).map_err(|error| encoding_error(error.valid_up_to()))?;
         if let Some(json) = block::to_json(text) {
             return Ok(json);
         }
         if let Some(at) = memchr::memchr(0, bytes) {
-            return Err(not_text(at));
+            return Err(encoding_error(at));
         }
         let parsed = match library::parse(text) {
             // Support bundles redact without adding quotes, and a leading `*` makes an alias.
@@ -212,7 +213,7 @@ impl Converter {
 /// If there is a `//` or `/*` comment on or above the line of a syntax error, reports the comment instead of the error.
 ///
 /// JSON configuration files for editors often have such comments. Lines count from 0.
-pub(super) fn with_comment(text: &[u8], line: usize, problem: Problem) -> (usize, Problem) {
+pub(super) fn report_comment_instead(text: &[u8], line: usize, problem: Problem) -> (usize, Problem) {
     if !matches!(problem, Problem::Json(_) | Problem::Yaml(_)) {
         return (line, problem);
     }
@@ -220,10 +221,10 @@ pub(super) fn with_comment(text: &[u8], line: usize, problem: Problem) -> (usize
     let is_json = text.trim_start().starts_with(['{', '[']);
     let opens_comment = |word: &str| word.starts_with("//") || word.starts_with("/*");
     // In YAML, `//` and `/*` can be part of a value, so they count as a comment only at the start of a line.
-    let has_comment = |own: &str| {
+    let has_comment = |text_line: &str| {
         let mut outside_strings =
-            own.split('"').step_by(2).flat_map(|part| part.split([' ', '\t', ',', '{', '[']));
-        opens_comment(own) || (is_json && outside_strings.any(opens_comment))
+            text_line.split('"').step_by(2).flat_map(|part| part.split([' ', '\t', ',', '{', '[']));
+        opens_comment(text_line) || (is_json && outside_strings.any(opens_comment))
     };
     text.lines().take(line + 1).position(has_comment).map_or((line, problem), |line| (line, Problem::Comment))
 }

@@ -15,7 +15,7 @@ const LOOKAHEAD: usize = 256;
 /// In concatenated files, a byte order mark can appear at the start of each file.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// The prefixes of messages from kubectl and Helm, and the Markdown fence around a pasted manifest.
-const MESSAGES: [&str; 9] = [
+const MESSAGE_PREFIXES: [&str; 9] = [
     "Warning: ",
     "WARNING: ",
     "level=",
@@ -27,7 +27,7 @@ const MESSAGES: [&str; 9] = [
     "Cluster info dumped",
 ];
 /// The prefixes of error messages, which mean that objects are missing from the input.
-const FAILURES: [&str; 3] = ["Error from server", "Error: ", "error: "];
+const ERROR_PREFIXES: [&str; 3] = ["Error from server", "Error: ", "error: "];
 
 /// Takes pieces out of the vector. An error stops the reading.
 pub(super) type Emit<'a> = dyn FnMut(&mut Vec<Piece>) -> io::Result<()> + 'a;
@@ -54,7 +54,7 @@ pub(super) fn split(reader: &mut dyn Read, emit: &mut Emit<'_>) -> io::Result<()
             }
             return Ok(());
         }
-        let number = input.line;
+        let line_number = input.line;
         let Some(line) = input.next_line()? else { break };
         let content = match classify(line) {
             Line::Separator(rest) => {
@@ -65,14 +65,14 @@ pub(super) fn split(reader: &mut dyn Read, emit: &mut Emit<'_>) -> io::Result<()
             Line::LogStart(subject) => {
                 let end = [b"==== END logs ", subject].concat();
                 yaml.finish(&mut pieces);
-                pieces.push(Piece::Entry(skip_log(&mut input, &end, number)?));
+                pieces.push(Piece::Entry(skip_log(&mut input, &end, line_number)?));
                 continue;
             }
             Line::Content if !in_notes => line,
             Line::Directive => &[],
             Line::Failure => {
                 let message = format!("the input may be incomplete: {}", String::from_utf8_lossy(line));
-                pieces.push(Piece::Entry(Entry::Warning { line: number, message }));
+                pieces.push(Piece::Entry(Entry::Warning { line: line_number, message }));
                 &[]
             }
             kind @ (Line::Content | Line::Message | Line::Notes) => {
@@ -81,7 +81,7 @@ pub(super) fn split(reader: &mut dyn Read, emit: &mut Emit<'_>) -> io::Result<()
                 &[]
             }
         };
-        if !yaml.push(content, number, &mut pieces) {
+        if !yaml.push(content, line_number, &mut pieces) {
             return emit(&mut pieces);
         }
     }
@@ -114,8 +114,8 @@ fn classify(line: &[u8]) -> Line<'_> {
         }
         b"NOTES:" => Line::Notes,
         _ if starts(&["%YAML "]) => Line::Directive,
-        _ if starts(&FAILURES) => Line::Failure,
-        _ if starts(&MESSAGES) || is_go_log(line) => Line::Message,
+        _ if starts(&ERROR_PREFIXES) => Line::Failure,
+        _ if starts(&MESSAGE_PREFIXES) || is_go_log(line) => Line::Message,
         _ => line.strip_prefix(b"==== START logs ").map_or(Line::Content, Line::LogStart),
     }
 }

@@ -122,7 +122,7 @@ impl Summary {
         self.kinds.is_empty()
     }
 
-    pub(super) fn cover(&mut self, group: &str, kind: &str) {
+    pub(super) fn record_kind(&mut self, group: &str, kind: &str) {
         if !self.has(group, kind) {
             self.kinds.entry(group.to_owned()).or_default().insert(kind.to_owned());
         }

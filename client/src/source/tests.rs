@@ -131,9 +131,15 @@ fn directory(files: &[(&str, &str)]) -> tempfile::TempDir {
 fn every_layout_is_read_in_every_encoding(#[case] text: &str, #[case] expected: &str) {
     let text = expand(text);
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-    let little: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let big = windows.encode_utf16().flat_map(u16::to_be_bytes).collect();
-    for bytes in [text.into_bytes(), windows.into_bytes(), gzip(&little), little, big] {
+    let utf16_little_endian: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf16_big_endian = windows.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    for bytes in [
+        text.into_bytes(),
+        windows.into_bytes(),
+        gzip(&utf16_little_endian),
+        utf16_little_endian,
+        utf16_big_endian,
+    ] {
         assert_eq!(of_bytes(bytes), expected);
     }
 }
@@ -175,7 +181,7 @@ fn errors_name_the_line_and_the_cause(#[case] text: &str, #[case] expected: &str
 }
 
 #[test]
-fn scalars_mean_what_they_mean_to_kubectl() {
+fn yaml_scalars_are_parsed_as_kubectl_parses_them() {
     let text = expand("$Ydata:\n  mode: 0644\n  9000: yes\n  script: |\n    a\n\n    # b\n");
     let mut object = Value::Null;
     read_bytes("f", text.as_bytes(), &mut |item| serde_json::from_slice(item.json).map(|read| object = read))
@@ -186,7 +192,7 @@ fn scalars_mean_what_they_mean_to_kubectl() {
 #[rstest]
 #[case("apiVersion: v1\nitems: null\nkind: PodList\n")]
 #[case(r#"{"kind": "PodList", "apiVersion": "v1", "items": []}"#)]
-fn an_empty_typed_list_covers_its_kind(#[case] text: &str) {
+fn an_empty_typed_list_records_its_kind_in_the_summary(#[case] text: &str) {
     let summary = read_bytes("f", text.as_bytes(), &mut |_| Ok(())).unwrap();
     assert_eq!((summary.objects, summary.has("", "Pod"), summary.has("", "Node")), (0, true, false));
 }
@@ -225,7 +231,7 @@ fn the_templates_of_a_chart_are_skipped() {
 }
 
 #[test]
-fn reading_can_continue_past_damage_and_leave_paths_out() {
+fn read_with_continues_after_damaged_input_and_skips_excluded_paths() {
     let root = directory(&[
         ("a.yaml", "kind: ConfigMap\nmetadata: {}\n---\n$Ya: b: c\n---\n$Y"),
         ("b.tgz", "PK\x03\x04"),
@@ -242,7 +248,7 @@ fn reading_can_continue_past_damage_and_leave_paths_out() {
 }
 
 #[test]
-fn only_the_files_of_a_plain_kustomization_are_read() {
+fn a_kustomization_is_read_only_if_it_needs_no_rendering() {
     let root = directory(&[
         ("base/kustomization.yaml", "resources: [a.yaml]"),
         ("base/a.yaml", "$Y"),

@@ -26,7 +26,7 @@ pub(super) struct YamlSplitter {
     outer: Text,
     item: Text,
     state: State,
-    seen: [bool; TYPE_KEYS.len()],
+    seen_type_keys: [bool; TYPE_KEYS.len()],
     has_body: bool,
 }
 
@@ -37,16 +37,16 @@ impl YamlSplitter {
     }
 
     /// Takes a line without its line break. Returns false if the document is too large.
-    pub(super) fn push(&mut self, line: &[u8], number: usize, pieces: &mut Vec<Piece>) -> bool {
+    pub(super) fn push(&mut self, line: &[u8], line_number: usize, pieces: &mut Vec<Piece>) -> bool {
         let content = line.trim_ascii_start();
         if !is_blank(content) {
-            self.advance(content, line.len() - content.len(), number, pieces);
+            self.advance(content, line.len() - content.len(), line_number, pieces);
         } else if self.is_idle() {
             return true;
         }
         let text = if matches!(self.state, State::Items(_)) { &mut self.item } else { &mut self.outer };
         if text.bytes.is_empty() {
-            text.line = number;
+            text.line = line_number;
         }
         text.bytes.extend_from_slice(line);
         text.bytes.push(b'\n');
@@ -70,14 +70,16 @@ impl YamlSplitter {
     }
 
     /// Decides which piece a line with content belongs to.
-    fn advance(&mut self, content: &[u8], indent: usize, number: usize, pieces: &mut Vec<Piece>) {
+    fn advance(&mut self, content: &[u8], indent: usize, line_number: usize, pieces: &mut Vec<Piece>) {
         let is_dash = matches!(content, [b'-'] | [b'-', b' ', ..]);
         match self.state {
             State::BeforeItems if is_dash && !locate::has_anchor(&self.outer.bytes) => {
                 self.state = State::Items(indent);
             }
             State::BeforeItems => self.state = State::Whole,
-            State::Items(own) if is_dash && own == indent => self.end_item(self.state, pieces),
+            State::Items(item_indent) if is_dash && item_indent == indent => {
+                self.end_item(self.state, pieces);
+            }
             _ => {}
         }
         if indent > 0 || is_dash || !content.contains(&b':') {
@@ -85,17 +87,17 @@ impl YamlSplitter {
         }
         if matches!(self.state, State::Items(_)) {
             self.end_item(State::AfterItems, pieces);
-            self.continue_outer_at(number);
+            self.continue_outer_at(line_number);
         }
         if let Some(key) = TYPE_KEYS.iter().position(|key| content.starts_with(key)) {
-            if self.seen[key] && self.has_body {
+            if self.seen_type_keys[key] && self.has_body {
                 // `kubectl get -o yaml >> file` writes no separator; in a manifest, a missing separator is a mistake.
                 if self.state == State::Document {
-                    pieces.push(Piece::Entry(Entry::MergedAt(number)));
+                    pieces.push(Piece::Entry(Entry::MergedAt(line_number)));
                 }
                 self.finish(pieces);
             }
-            self.seen[key] = true;
+            self.seen_type_keys[key] = true;
         }
         let items = content.strip_prefix(b"items:");
         self.has_body |= items.is_some() || content.starts_with(b"metadata:");
@@ -120,8 +122,8 @@ impl YamlSplitter {
     }
 
     /// Renumbers the outer text so that its next line has its real number, although items were taken out above it.
-    fn continue_outer_at(&mut self, number: usize) {
-        self.outer.line = number.saturating_sub(memchr::memchr_iter(b'\n', &self.outer.bytes).count());
+    fn continue_outer_at(&mut self, line_number: usize) {
+        self.outer.line = line_number.saturating_sub(memchr::memchr_iter(b'\n', &self.outer.bytes).count());
     }
 }
 

@@ -8,15 +8,15 @@ use crate::objects::ObjectKind;
 
 /// Longest backoff while the server is unreachable. It is short, because such attempts cost the server nothing, and the watch cannot
 /// recover before the next attempt.
-const UNREACHABLE: Duration = Duration::from_secs(3);
+const MAX_UNREACHABLE_BACKOFF: Duration = Duration::from_secs(3);
 /// Longest backoff before a watch is reopened, or after 401 or 403, which cost the server almost nothing.
-const REOPEN: Duration = Duration::from_secs(6);
+const MAX_REOPEN_BACKOFF: Duration = Duration::from_secs(6);
 /// Longest backoff before a list, which is expensive.
-pub(super) const RELIST: Duration = Duration::from_secs(30);
+pub(super) const MAX_RELIST_BACKOFF: Duration = Duration::from_secs(30);
 /// How often to check whether a missing CRD was installed.
-const MISSING_CRD: Duration = Duration::from_secs(5);
+const MISSING_CRD_INTERVAL: Duration = Duration::from_secs(5);
 /// How often to check whether an upgrade added a built-in kind. Every node's proxy does this.
-const MISSING_BUILT_IN: Duration = Duration::from_secs(30);
+const MISSING_BUILT_IN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One backoff per class of failure, so that a long outage does not slow the retries of a server that is starting.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(super) struct Backoffs {
 
 impl Backoffs {
     /// Resets the backoffs whose failure has ended.
-    pub(super) fn progress(&mut self, (responded, healthy): (bool, bool)) {
+    pub(super) fn reset_after_progress(&mut self, (responded, healthy): (bool, bool)) {
         if responded {
             self.unreachable.reset();
         }
@@ -55,21 +55,25 @@ impl Backoffs {
     /// The wait after `error`. `listing` is true if the error came from a list request.
     pub(super) fn after(&mut self, kind: ObjectKind, error: &WatchError, listing: bool) -> Duration {
         if error.is_not_served(kind) {
-            return if kind.group() == service_api::crds::GROUP { MISSING_CRD } else { MISSING_BUILT_IN };
+            return if kind.group() == service_api::crds::GROUP {
+                MISSING_CRD_INTERVAL
+            } else {
+                MISSING_BUILT_IN_INTERVAL
+            };
         }
-        let longest = if listing { RELIST } else { REOPEN };
+        let longest = if listing { MAX_RELIST_BACKOFF } else { MAX_REOPEN_BACKOFF };
         match error {
             WatchError::Refused(error @ RequestError::Unreachable(_)) => {
-                self.unreachable.after_at_most(error, UNREACHABLE)
+                self.unreachable.after_at_most(error, MAX_UNREACHABLE_BACKOFF)
             }
             WatchError::Refused(error @ RequestError::Rejected { code: 401 | 403, .. }) => {
-                self.rejected.after_at_most(error, REOPEN)
+                self.rejected.after_at_most(error, MAX_REOPEN_BACKOFF)
             }
             WatchError::Expired(_)
             | WatchError::Back { .. }
             | WatchError::Refused(RequestError::Rejected { code: 410, .. }) => {
                 self.rejected.reset();
-                self.relists.next_delay(RELIST)
+                self.relists.next_delay(MAX_RELIST_BACKOFF)
             }
             WatchError::Refused(error) => self.rejected.after_at_most(error, longest),
             WatchError::Broken(_) | WatchError::Unreadable(_) => self.broken.next_delay(longest),

@@ -9,10 +9,10 @@ use kube::{Api, Client};
 /// The pause before a watch that failed or closed is opened again.
 const REOPEN_DELAY: Duration = Duration::from_secs(3);
 
-/// Returns when the cluster-scoped object `name` satisfies `holds`.
+/// Returns when the cluster-scoped object `name` satisfies `condition`.
 ///
 /// Failures are retried but not reported, so the caller needs a timer and requests of its own to notice persistent failures.
-pub async fn until<K>(client: &Client, name: &str, holds: impl Fn(K) -> bool)
+pub async fn until<K>(client: &Client, name: &str, condition: impl Fn(K) -> bool)
 where
     K: kube::Resource<DynamicType = ()> + Clone + serde::de::DeserializeOwned + std::fmt::Debug,
 {
@@ -25,7 +25,7 @@ where
             let mut events = std::pin::pin!(events);
             while let Some(Ok(event)) = events.next().await {
                 if let WatchEvent::Added(seen) | WatchEvent::Modified(seen) = event
-                    && holds(seen)
+                    && condition(seen)
                 {
                     return;
                 }

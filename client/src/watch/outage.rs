@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// A response ends an outage only after this long without any response. Otherwise one client's successes would cancel the backoff
 /// of another client whose requests keep failing.
-const SILENCE: Duration = Duration::from_secs(5);
+const MIN_OUTAGE_DURATION: Duration = Duration::from_secs(5);
 
 /// For this long after an outage, a 403 is not taken for a missing permission: kube-apiserver denies requests until it has loaded
 /// the RBAC rules.
@@ -21,27 +21,31 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Whether the API server responds.
 #[derive(Debug, Default)]
 pub struct Outage {
-    last: Mutex<Option<Instant>>,
+    last_response: Mutex<Option<Instant>>,
     recovered: Notify,
-    silent: AtomicBool,
+    is_unreachable: AtomicBool,
     became_unreachable: Notify,
 }
 
 impl Outage {
     /// Records a response. Returns whether the response ends an outage, in which case every [wait](Self::wait) ends too.
     pub fn answered(&self) -> bool {
-        self.silent.store(false, Relaxed);
+        self.is_unreachable.store(false, Relaxed);
         let now = Instant::now();
-        let ends = self.last.lock().replace(now).is_none_or(|last| now.duration_since(last) >= SILENCE);
-        if ends {
+        let ends_outage = self
+            .last_response
+            .lock()
+            .replace(now)
+            .is_none_or(|last_response| now.duration_since(last_response) >= MIN_OUTAGE_DURATION);
+        if ends_outage {
             self.recovered.notify_waiters();
         }
-        ends
+        ends_outage
     }
 
     /// Records a request without a response.
     pub fn unanswered(&self) {
-        self.silent.store(true, Relaxed);
+        self.is_unreachable.store(true, Relaxed);
         self.became_unreachable.notify_one();
     }
 
@@ -56,9 +60,9 @@ impl Outage {
     pub async fn probe<F: Future<Output = bool>>(&self, send_probe: impl Fn() -> F, answered: impl Fn()) {
         loop {
             self.became_unreachable.notified().await;
-            while self.silent.load(Relaxed) {
+            while self.is_unreachable.load(Relaxed) {
                 sleep(PROBE_INTERVAL).await;
-                if self.silent.load(Relaxed)
+                if self.is_unreachable.load(Relaxed)
                     && timeout(PROBE_INTERVAL, send_probe()).await.unwrap_or_default()
                 {
                     answered();
@@ -109,9 +113,9 @@ mod tests {
         let (outage, begun) = (Outage::default(), Instant::now());
         assert!(outage.answered());
         let responses = async {
-            for (after, ends) in [(1, false), (4, false), (5, true), (5, true), (1, false)] {
+            for (after, ends_outage) in [(1, false), (4, false), (5, true), (5, true), (1, false)] {
                 sleep(Duration::from_secs(after)).await;
-                assert_eq!(outage.answered(), ends, "after {after} s");
+                assert_eq!(outage.answered(), ends_outage, "after {after} s");
             }
         };
         let waits = async {

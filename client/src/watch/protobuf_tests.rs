@@ -41,24 +41,25 @@ fn number(tag: usize, value: usize) -> Vec<u8> {
 }
 
 fn envelope(kind: &str, raw: &[u8]) -> Vec<u8> {
-    [b"k8s\0".to_vec(), field(1, [field(1, "v1"), field(2, kind)].concat()), unknown(), field(2, raw)]
+    [b"k8s\0".to_vec(), field(1, [field(1, "v1"), field(2, kind)].concat()), unknown_fields(), field(2, raw)]
         .concat()
 }
 
 /// Unknown fields of every wire type.
-fn unknown() -> Vec<u8> {
+fn unknown_fields() -> Vec<u8> {
     [field(900, [0xff]), number(901, 7), varint(902 << 3 | 1), vec![0; 8], varint(903 << 3 | 5), vec![0; 4]]
         .concat()
 }
 
 fn pod(version: &str) -> Vec<u8> {
-    let metadata = [field(1, format!("p{version}")), unknown(), field(3, "n"), field(6, version)].concat();
-    [field(1, metadata), unknown(), field(3, field(2, field(4, number(1, 1 << 30))))].concat()
+    let metadata =
+        [field(1, format!("p{version}")), unknown_fields(), field(3, "n"), field(6, version)].concat();
+    [field(1, metadata), unknown_fields(), field(3, field(2, field(4, number(1, 1 << 30))))].concat()
 }
 
 fn list(version: &str, token: &str, items: &[Vec<u8>]) -> (u16, Vec<u8>) {
     let mut raw = field(1, [field(2, version), field(3, token)].concat());
-    raw.extend(unknown());
+    raw.extend(unknown_fields());
     raw.extend(items.iter().flat_map(|item| field(2, item)));
     (200, envelope("PodList", &raw))
 }
@@ -130,7 +131,7 @@ async fn follow_responses(responses: &[(u16, Vec<u8>)], chunk: usize) -> (Vec<St
         }
     });
     let (guard, mut versions) = (Guard::new(ObjectKind::Pods, log.clone(), None), Vec::new());
-    let take = |event: WatchEvent<Lenient<PodWire>>| {
+    let on_event = |event: WatchEvent<Lenient<PodWire>>| {
         versions.push(guard.resource_version());
         let (word, pod) = match &event {
             WatchEvent::Seen(pod @ Lenient { read: Read::Unreadable(_), .. }) => ("skipped", pod),
@@ -143,7 +144,7 @@ async fn follow_responses(responses: &[(u16, Vec<u8>)], chunk: usize) -> (Vec<St
     };
     let (client, outage) = (kube::Client::new(server, "n"), Outage::default());
     tokio::select! {
-        () = follow(&client, &guard, &outage, take) => {}
+        () = follow(&client, &guard, &outage, on_event) => {}
         () = done.notified() => {}
     }
     let lines = std::mem::take(&mut *log.0.lock());
@@ -165,7 +166,7 @@ fn session() -> [(u16, Vec<u8>); 5] {
 }
 
 #[test]
-fn pages_events_bookmarks_and_expiry_do_not_depend_on_chunks() {
+fn a_list_and_watch_give_the_same_events_for_every_chunk_size() {
     for chunk in [1, 2, 3, 5, 64, 4096] {
         assert_eq!(
             transcript(&session(), chunk).join(", "),
@@ -226,7 +227,7 @@ fn invalid_utf8_causes_a_json_list_instead_of_a_lost_object() {
 }
 
 #[test]
-fn an_item_that_claims_a_terabyte_fails_the_list() {
+fn a_list_fails_if_an_item_declares_a_length_of_a_terabyte() {
     let body = [b"k8s\0\x12".to_vec(), varint(1 << 50), vec![0x12], varint(1 << 40)].concat();
     let log = transcript(&[(200, body)], 1);
     assert!(log[1].starts_with("invalid response") && log[2..] == ["list"], "{log:?}");
@@ -252,7 +253,9 @@ fn the_resource_version_is_unknown_during_a_list_and_never_ahead_of_the_consumer
     let object = serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"resourceVersion": version}});
     format!("{}\n", serde_json::json!({"type": kind, "object": object})).into_bytes()
 })]
-fn a_bookmark_counts_after_earlier_events_and_never_moves_back(#[case] encode: fn(&str, &str) -> Vec<u8>) {
+fn a_bookmark_advances_the_version_after_earlier_events_and_never_lowers_it(
+    #[case] encode: fn(&str, &str) -> Vec<u8>,
+) {
     let events = [("ADDED", "6"), ("BOOKMARK", "9"), ("ADDED", "10"), ("BOOKMARK", "8")];
     let events = events.map(|(kind, version)| encode(kind, version)).concat();
     let (log, versions) = follow_responses(&[list("5", "", &[]), (200, events)], 4096);
@@ -286,7 +289,7 @@ fn message() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn fuzzed_responses_have_one_result_for_all_chunks(edits in vec(any::<(Index, Index, Option<u8>)>(), 1..6), chunk in 1..200_usize) {
+    fn fuzzed_responses_give_the_same_result_for_every_chunk_size(edits in vec(any::<(Index, Index, Option<u8>)>(), 1..6), chunk in 1..200_usize) {
         let mut responses = session();
         for (response, at, byte) in edits {
             let body = &mut response.get_mut(&mut responses).1;
@@ -320,9 +323,12 @@ fn an_endpoint_pod_has_only_its_ready_condition() {
     let condition =
         |kind| field(2, [field(1, kind), field(2, "True"), field(4, number(1, 1 << 30))].concat());
     let raw = pod_with("1", [&[], &[], &["ContainersReady", "Ready", "ReadyToo"].map(condition).concat()]);
-    let (whole, lean) =
+    let (whole, endpoint_pod) =
         (PodWire::PROTOBUF.unwrap()(&raw).unwrap(), EndpointPodWire::PROTOBUF.unwrap()(&raw).unwrap());
-    assert_eq!((whole.status.conditions.len(), lean.0.status.conditions.len()), (3, 1));
-    assert_eq!(lean.0.status.conditions[0].last_transition_time.as_deref(), Some("2004-01-10T13:37:04Z"));
-    assert_eq!(format!("{lean:?}"), format!("{:?}", EndpointPodWire::from(whole)));
+    assert_eq!((whole.status.conditions.len(), endpoint_pod.0.status.conditions.len()), (3, 1));
+    assert_eq!(
+        endpoint_pod.0.status.conditions[0].last_transition_time.as_deref(),
+        Some("2004-01-10T13:37:04Z")
+    );
+    assert_eq!(format!("{endpoint_pod:?}"), format!("{:?}", EndpointPodWire::from(whole)));
 }

@@ -12,7 +12,12 @@ use super::request::current_version;
 /// Returns when a list has been requested and the server has responded to a test list of `path` with `limit=1`.
 ///
 /// An overloaded server throttles lists while its watches still work. Closing the watch then would freeze the cache.
-pub(super) async fn due(client: kube::Client, guard: Arc<Guard>, path: String, fields: Option<String>) {
+pub(super) async fn wait_until_due(
+    client: kube::Client,
+    guard: Arc<Guard>,
+    path: String,
+    fields: Option<String>,
+) {
     guard.list_requested.notified().await;
     let fields = fields.map(|fields| utf8_percent_encode(&fields, NON_ALPHANUMERIC).to_string());
     let mut backoffs = Backoffs::default();

@@ -26,7 +26,9 @@ const CHEAP_REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 /// An expired watch is routine, but an expired list is a failure. So a 410 for a list is returned as a rejection, which every consumer logs
 /// as a warning.
 pub(super) async fn page(client: &kube::Client, uri: &str, accept: &str) -> Result<Bytes, WatchError> {
-    match within(PAGE_TIMEOUT, async { collect(get(client, uri, accept).await?.into_body()).await }).await {
+    match with_timeout(PAGE_TIMEOUT, async { collect(get(client, uri, accept).await?.into_body()).await })
+        .await
+    {
         Err(WatchError::Expired(message)) => {
             let message = format!("the list expired before it was complete: {message}");
             Err(RequestError::Rejected { code: 410, message }.into())
@@ -62,7 +64,8 @@ pub(super) async fn current_version(
 ) -> Result<String, WatchError> {
     let selector = field_selector.map(|selector| format!("fieldSelector={selector}&")).unwrap_or_default();
     list_version(
-        &within(CHEAP_REQUEST_TIMEOUT, page(client, &format!("{path}?{selector}limit=1"), JSON)).await?,
+        &with_timeout(CHEAP_REQUEST_TIMEOUT, page(client, &format!("{path}?{selector}limit=1"), JSON))
+            .await?,
     )
 }
 
@@ -72,10 +75,10 @@ pub(super) async fn open(
     uri: &str,
     accept: &str,
 ) -> Result<Response<Body>, WatchError> {
-    within(CHEAP_REQUEST_TIMEOUT, get(client, uri, accept)).await
+    with_timeout(CHEAP_REQUEST_TIMEOUT, get(client, uri, accept)).await
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     request: impl Future<Output = Result<T, WatchError>>,
 ) -> Result<T, WatchError> {

@@ -13,7 +13,7 @@ use kube::{Api, runtime};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::backoffs::{Backoffs, RELIST};
+use super::backoffs::{Backoffs, MAX_RELIST_BACKOFF};
 use super::bypass::{Batch, Item};
 use super::guard::{Guard, WATCH, state::Phase};
 use super::outage::{Outage, SERVER_START};
@@ -74,7 +74,7 @@ pub type FromProtobuf<O> = fn(raw: &[u8], partial: bool) -> Option<O>;
 
 impl<K: Watched> Followed for Lenient<K> {
     const FROM_PROTOBUF: Option<FromProtobuf<Self>> =
-        if K::PROTOBUF.is_some() { Some(Self::of_protobuf_text) } else { None };
+        if K::PROTOBUF.is_some() { Some(Self::of_protobuf_if_utf8) } else { None };
 
     fn decoding_error(&self) -> Option<(IdentityWire, &str)> {
         let Read::Unreadable(unreadable) = &self.read else { return None };
@@ -82,16 +82,16 @@ impl<K: Watched> Followed for Lenient<K> {
     }
 }
 
-/// Lists and watches all objects of a kind, passing every event to `take`. Never returns.
+/// Lists and watches all objects of a kind, passing every event to `on_event`. Never returns.
 ///
 /// A backoff for an unreachable server ends early when `outage` reports a response.
 pub async fn follow<O: Followed>(
     client: &kube::Client,
     guard: &Arc<Guard>,
     outage: &Outage,
-    take: impl FnMut(WatchEvent<O>),
+    on_event: impl FnMut(WatchEvent<O>),
 ) {
-    follow_with(client, guard, outage, &Selectors::default(), take).await;
+    follow_with(client, guard, outage, &Selectors::default(), on_event).await;
 }
 
 /// Like [`follow`], for the objects that match `selectors`.
@@ -100,11 +100,11 @@ pub async fn follow_with<O: Followed>(
     guard: &Arc<Guard>,
     outage: &Outage,
     selectors: &Selectors,
-    mut take: impl FnMut(WatchEvent<O>),
+    mut on_event: impl FnMut(WatchEvent<O>),
 ) {
     let mut follower = Follower::new(client.clone(), Arc::clone(guard), selectors.clone());
     loop {
-        take(follower.next(outage).await);
+        on_event(follower.next(outage).await);
     }
 }
 
@@ -139,9 +139,9 @@ struct Follower<O> {
     relist: Option<BoxFuture<'static, ()>>,
     backoffs: Backoffs,
     /// An event that is held back until [`WatchEvent::Restored`] has been delivered.
-    held: Option<Event<O>>,
+    held_back: Option<Event<O>>,
     /// The version of the event that the consumer is processing.
-    delivered: Option<String>,
+    version_being_processed: Option<String>,
     /// The time of the last attempt that failed during an outage.
     last_outage: Option<Instant>,
 }
@@ -156,28 +156,28 @@ impl<O: Followed> Follower<O> {
             watcher: None,
             relist: None,
             backoffs: Backoffs::default(),
-            held: None,
-            delivered: None,
+            held_back: None,
+            version_being_processed: None,
             last_outage: None,
         }
     }
 
     async fn next(&mut self, outage: &Outage) -> WatchEvent<O> {
-        if let Some(version) = self.delivered.take() {
+        if let Some(version) = self.version_being_processed.take() {
             self.guard.saw(&version);
         }
-        if let Some(event) = self.held.take() {
+        if let Some(event) = self.held_back.take() {
             return self.deliver(event);
         }
         let mut relist = self.relist.take().unwrap_or_else(|| {
             let (path, fields) = (O::url_path(&(), None), self.selectors.fields.clone());
-            relist::due(self.client.clone(), Arc::clone(&self.guard), path, fields).boxed()
+            relist::wait_until_due(self.client.clone(), Arc::clone(&self.guard), path, fields).boxed()
         });
         let event = tokio::select! {
             biased;
             () = &mut relist => {
                 self.watcher = None;
-                self.backoffs.progress(self.guard.take_progress());
+                self.backoffs.reset_after_progress(self.guard.take_progress());
                 self.receive(outage).await
             }
             event = self.receive(outage) => event,
@@ -209,7 +209,7 @@ impl<O: Followed> Follower<O> {
     fn deliver(&mut self, event: Event<O>) -> WatchEvent<O> {
         if let Event::Apply(object) | Event::Delete(object) = &event {
             self.guard.works();
-            self.delivered.clone_from(&object.meta().resource_version);
+            self.version_being_processed.clone_from(&object.meta().resource_version);
         }
         match event {
             Event::Init => {
@@ -218,7 +218,7 @@ impl<O: Followed> Follower<O> {
                 WatchEvent::ListBegins
             }
             Event::InitApply(_) | Event::InitDone if self.guard.take_restored() => {
-                self.held = Some(event);
+                self.held_back = Some(event);
                 WatchEvent::Restored
             }
             Event::InitDone => {
@@ -241,7 +241,7 @@ impl<O: Followed> Follower<O> {
         let accepted = std::mem::take(&mut self.guard.state.lock().format.accepts_protobuf);
         if !accepted {
             // The server ignores `Accept`.
-            sleep(RELIST).await;
+            sleep(MAX_RELIST_BACKOFF).await;
         }
     }
 
@@ -249,10 +249,10 @@ impl<O: Followed> Follower<O> {
     async fn back_off(&mut self, error: watcher::Error, outage: &Outage) {
         let guard = &self.guard;
         let kind = guard.kind();
-        self.backoffs.progress(guard.take_progress());
+        self.backoffs.reset_after_progress(guard.take_progress());
         // As in client-go, repeated lists keep the cache nearly current while the server serves lists but rejects watches.
-        let only_lists = std::mem::take(&mut guard.state.lock().only_lists);
-        let falls_back = only_lists && self.backoffs.keeps_being_rejected();
+        let lists_may_work = std::mem::take(&mut guard.state.lock().lists_may_work);
+        let falls_back = lists_may_work && self.backoffs.keeps_being_rejected();
         let listing = falls_back || matches!(error, watcher::Error::InitialListFailed(_));
         // One object may be at fault, and quoting isolates it.
         let retry_quoted = is_undecodable(&error) && guard.quote_objects();
@@ -299,22 +299,22 @@ fn start<O: Followed>(client: &kube::Client, guard: &Arc<Guard>, selectors: &Sel
         ..watcher::Config::default()
     };
     let (api, guard) = (Api::<Item<O>>::all(guard.client(client)), Arc::clone(guard));
-    runtime::watcher(api, config).flat_map(move |event| resolve(&guard, event)).boxed()
+    runtime::watcher(api, config).flat_map(move |event| expand_placeholder(&guard, event)).boxed()
 }
 
 /// Replaces a placeholder by the protobuf objects that it stands for.
-fn resolve<O: Followed>(guard: &Guard, event: watcher::Result<Event<Item<O>>>) -> Watcher<O> {
-    let only = |event| stream::iter([event]).boxed();
+fn expand_placeholder<O: Followed>(guard: &Guard, event: watcher::Result<Event<Item<O>>>) -> Watcher<O> {
+    let single_event = |event| stream::iter([event]).boxed();
     let (item, wrap): (_, fn(O) -> Event<O>) = match event {
-        Err(error) => return only(Err(Failure::Watcher(error))),
-        Ok(Event::Init) => return only(Ok(Event::Init)),
-        Ok(Event::InitDone) => return only(Ok(Event::InitDone)),
+        Err(error) => return single_event(Err(Failure::Watcher(error))),
+        Ok(Event::Init) => return single_event(Ok(Event::Init)),
+        Ok(Event::InitDone) => return single_event(Ok(Event::InitDone)),
         Ok(Event::InitApply(item)) => (item, Event::InitApply),
         Ok(Event::Apply(item)) => (item, Event::Apply),
         Ok(Event::Delete(item)) => (item, Event::Delete),
     };
     if let Item::Object(object) = item {
-        return only(Ok(wrap(object)));
+        return single_event(Ok(wrap(object)));
     }
     let Batch { objects, partial } = std::mem::take(&mut guard.state.lock().batch);
     let decode = move |raw: bytes::Bytes| O::FROM_PROTOBUF?(&raw, partial);

@@ -114,7 +114,7 @@ impl PodStatus {
         } else {
             &self.reason
         };
-        is_word(reason).then(|| reason.clone())
+        is_single_word(reason).then(|| reason.clone())
     }
 
     fn unready_reason(&self) -> Option<String> {
@@ -126,7 +126,7 @@ impl PodStatus {
             let gated =
                 self.condition("Ready", "False").filter(|ready| ready.reason == "ReadinessGatesNotReady");
             let reason = &self.condition("PodScheduled", "False").or(gated)?.reason;
-            is_word(reason).then(|| reason.clone())
+            is_single_word(reason).then(|| reason.clone())
         })
     }
 
@@ -138,7 +138,11 @@ impl PodStatus {
         let init = self.init_container_statuses.iter().map(|container| (container, is_initializing));
         let containers = init.chain(self.container_statuses.iter().map(|container| (container, false)));
         let reasons = containers.filter_map(|(container, is_init)| {
-            Some((container.reason(unready_since).filter(|reason| is_word(reason))?, container, is_init))
+            Some((
+                container.reason(unready_since).filter(|reason| is_single_word(reason))?,
+                container,
+                is_init,
+            ))
         });
         let is_starting = |reason: &str| matches!(reason, "ContainerCreating" | "PodInitializing");
         let (reason, container, is_init) =
@@ -150,7 +154,7 @@ impl PodStatus {
     }
 }
 
-fn is_word(reason: &str) -> bool {
+fn is_single_word(reason: &str) -> bool {
     (1..=LONGEST_REASON).contains(&reason.len()) && reason.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 

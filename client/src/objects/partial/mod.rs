@@ -22,8 +22,8 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Vis
 pub fn metadata<M: Default + for<'de> Deserialize<'de>>(json: &[u8]) -> Result<M, serde_json::Error> {
     let found = RefCell::new(None);
     let seed = Seed { found: &found, read: PhantomData };
-    let ended = seed.deserialize(&mut serde_json::Deserializer::from_slice(json));
-    match (found.into_inner(), ended) {
+    let parse_result = seed.deserialize(&mut serde_json::Deserializer::from_slice(json));
+    match (found.into_inner(), parse_result) {
         (Some(metadata), _) => Ok(metadata),
         (None, Ok(())) => Ok(M::default()),
         (None, Err(error)) => Err(error),

@@ -18,11 +18,11 @@ pub fn pod_if(
 ) -> Result<(PodWire, bool), serde_json::Error> {
     let found = RefCell::new((PodWire::default(), true));
     let mut deserializer = serde_json::Deserializer::from_slice(json);
-    let ended = deserializer
+    let parse_result = deserializer
         .deserialize_map(Fields { found: &found, wanted: &wanted })
         .and_then(|()| deserializer.end());
     let (pod, is_wanted) = found.into_inner();
-    match ended {
+    match parse_result {
         Err(error) if is_wanted => Err(error),
         _ => Ok((pod, is_wanted)),
     }
@@ -41,12 +41,12 @@ impl<'de, W: Fn(&PodMetaWire) -> bool> Visitor<'de> for Fields<'_, W> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let (mut pod, mut read) = (PodWire::default(), false);
+        let (mut pod, mut has_metadata) = (PodWire::default(), false);
         while let Some(field) = map.next_key::<Field>()? {
             match field {
                 Field::Metadata => {
                     pod.metadata = map.next_value()?;
-                    read = true;
+                    has_metadata = true;
                     if !(self.wanted)(&pod.metadata) {
                         *self.found.borrow_mut() = (pod, false);
                         // An error is the only way to stop the parser early.
@@ -60,7 +60,7 @@ impl<'de, W: Fn(&PodMetaWire) -> bool> Visitor<'de> for Fields<'_, W> {
                 }
             }
         }
-        let is_wanted = read || (self.wanted)(&pod.metadata);
+        let is_wanted = has_metadata || (self.wanted)(&pod.metadata);
         *self.found.borrow_mut() = (pod, is_wanted);
         Ok(())
     }
@@ -86,10 +86,10 @@ mod tests {
 
     #[test]
     fn a_wanted_pod_is_decoded_fully_in_any_field_order() {
-        let front = r#"{"kind":"Pod","metadata":{"namespace":"demo"},"spec":{"nodeName":"n"},"status":{"phase":"Running"}}"#;
-        let back =
+        let metadata_first = r#"{"kind":"Pod","metadata":{"namespace":"demo"},"spec":{"nodeName":"n"},"status":{"phase":"Running"}}"#;
+        let metadata_last =
             r#"{"spec":{"nodeName":"n"},"status":{"phase":"Running"},"metadata":{"namespace":"demo"}}"#;
-        for json in [front, back] {
+        for json in [metadata_first, metadata_last] {
             let (pod, wanted) = read(json).unwrap();
             assert_eq!(
                 (pod.spec.node_name.as_str(), pod.status.phase.as_str(), wanted),

@@ -6,7 +6,7 @@ mod scalar;
 
 use std::ops::Range;
 
-use self::scalar::{plain, quoted, single};
+use self::scalar::{double_quoted, plain, single_quoted};
 
 /// Deeper objects are left to the library.
 const MAX_DEPTH: usize = 64;
@@ -143,23 +143,23 @@ impl<'a> Reader<'a> {
         let end = key_end(text).filter(|end| *end < LONGEST_KEY)?;
         let (key, value) = (&text[..end], &text[end + 1..]);
         match key.as_bytes().first()? {
-            b'"' => quoted(key, &mut self.out)?,
-            b'\'' => single(key, &mut self.out)?,
+            b'"' => double_quoted(key, &mut self.out)?,
+            b'\'' => single_quoted(key, &mut self.out)?,
             _ => scalar::key(key, &mut self.out)?,
         }
         Some(value.strip_prefix(' ').unwrap_or(value))
     }
 
     /// Writes the value that follows a key or the dash of a list item. `indent` is the indentation of that line.
-    fn value(&mut self, text: &'a str, indent: usize, of_key: bool, depth: usize) -> Option<()> {
+    fn value(&mut self, text: &'a str, indent: usize, follows_key: bool, depth: usize) -> Option<()> {
         if text.is_empty() {
             self.next_line()?;
             return match self.line {
                 Some(line) if line.indent > indent => self.block(line.indent, depth + 1),
-                Some(line) if of_key && line.indent == indent && line.text.starts_with("- ") => {
+                Some(line) if follows_key && line.indent == indent && line.text.starts_with("- ") => {
                     self.list(indent, depth + 1)
                 }
-                _ if of_key => {
+                _ if follows_key => {
                     self.out.extend_from_slice(b"null");
                     Some(())
                 }
@@ -170,8 +170,8 @@ impl<'a> Reader<'a> {
             "{}" | "[]" => self.out.extend_from_slice(text.as_bytes()),
             "|" | "|-" => return self.literal(indent, text == "|"),
             _ => match text.as_bytes()[0] {
-                b'"' => quoted(text, &mut self.out)?,
-                b'\'' => single(text, &mut self.out)?,
+                b'"' => double_quoted(text, &mut self.out)?,
+                b'\'' => single_quoted(text, &mut self.out)?,
                 _ => plain(text, &mut self.out)?,
             },
         }
@@ -181,38 +181,38 @@ impl<'a> Reader<'a> {
     }
 
     /// Writes a literal block. `indent` is the indentation of the line that introduces it.
-    fn literal(&mut self, indent: usize, keeps_end: bool) -> Option<()> {
+    fn literal(&mut self, indent: usize, keeps_final_newline: bool) -> Option<()> {
         let mut lines: Vec<&str> = Vec::new();
-        let mut own: Option<usize> = None;
+        let mut block_indent: Option<usize> = None;
         loop {
             let before = self.rest;
             let Some(raw) = self.take_raw() else { break };
             let text = raw.trim_start_matches(' ');
-            let depth = raw.len() - text.len();
+            let line_indent = raw.len() - text.len();
             if text.is_empty() {
                 // Leading blank lines, and lines of only spaces, have special rules that are left to the library.
-                if own.is_none() || !raw.is_empty() {
+                if block_indent.is_none() || !raw.is_empty() {
                     return None;
                 }
                 lines.push("");
                 continue;
             }
-            let begins = *own.get_or_insert(depth);
-            if begins <= indent || depth < begins {
-                if depth > indent {
+            let content_indent = *block_indent.get_or_insert(line_indent);
+            if content_indent <= indent || line_indent < content_indent {
+                if line_indent > indent {
                     return None;
                 }
                 self.rest = before;
                 break;
             }
-            lines.push(&raw[begins..]);
+            lines.push(&raw[content_indent..]);
         }
-        own.filter(|own| *own > indent)?;
+        block_indent.filter(|block_indent| *block_indent > indent)?;
         while lines.last().is_some_and(|line| line.is_empty()) {
             lines.pop();
         }
         let mut text = lines.join("\n");
-        if keeps_end {
+        if keeps_final_newline {
             text.push('\n');
         }
         scalar::string(&text, &mut self.out)?;

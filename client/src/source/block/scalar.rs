@@ -1,19 +1,22 @@
 //! Converts one-line scalars to JSON. Each function returns `None` if the meaning of the scalar is at all ambiguous.
 
 /// Words that some YAML version or parser reads as a boolean, a null or a number instead of a string.
-const WORDS: [&str; 14] =
+const RESERVED_WORDS: [&str; 14] =
     ["true", "false", "null", "yes", "no", "on", "off", "y", "n", "inf", "nan", "infinity", "nil", "none"];
 
 /// Characters that have or may have a special meaning at the start of a plain scalar.
-const SPECIAL: &[u8] = b"!&*?|>@%`\"'#{}[],:=<~+.";
+const SPECIAL_FIRST_BYTES: &[u8] = b"!&*?|>@%`\"'#{}[],:=<~+.";
 
 /// Writes `text` as a JSON string. Returns `None` if it has characters that not every YAML parser preserves.
 pub(super) fn string(text: &str, out: &mut Vec<u8>) -> Option<()> {
-    let odd = |c: char| {
+    let is_unportable = |c: char| {
         matches!(c, '\u{7f}'..='\u{a0}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
     };
     let control = |byte: u8| byte < 0x20 && byte != b'\n';
-    if text.bytes().any(control) || (!text.is_ascii() && text.chars().any(odd)) || text.contains('\u{7f}') {
+    if text.bytes().any(control)
+        || (!text.is_ascii() && text.chars().any(is_unportable))
+        || text.contains('\u{7f}')
+    {
         return None;
     }
     serde_json::to_writer(out, text).ok()
@@ -27,7 +30,7 @@ pub(super) fn plain(text: &str, out: &mut Vec<u8>) -> Option<()> {
     match text {
         "true" | "false" | "null" => out.extend_from_slice(text.as_bytes()),
         _ if is_integer(text) => out.extend_from_slice(text.as_bytes()),
-        _ if is_text(text) => string(text, out)?,
+        _ if is_unambiguous_string(text) => string(text, out)?,
         _ => return None,
     }
     Some(())
@@ -36,7 +39,11 @@ pub(super) fn plain(text: &str, out: &mut Vec<u8>) -> Option<()> {
 /// Writes a plain key, if it is unambiguously a string.
 pub(super) fn key(text: &str, out: &mut Vec<u8>) -> Option<()> {
     // In managed fields, the key `.` represents the object itself.
-    if text == "." || (is_text(text) && !text.contains(" #")) { string(text, out) } else { None }
+    if text == "." || (is_unambiguous_string(text) && !text.contains(" #")) {
+        string(text, out)
+    } else {
+        None
+    }
 }
 
 /// Whether every version of YAML reads `text` as the same integer.
@@ -48,26 +55,26 @@ fn is_integer(text: &str) -> bool {
 }
 
 /// Whether every version of YAML reads `text` as a string.
-fn is_text(text: &str) -> bool {
+fn is_unambiguous_string(text: &str) -> bool {
     let bytes = text.as_bytes();
     let Some(first) = bytes.first() else { return false };
     // Whitespace around a plain scalar is not part of it.
-    if SPECIAL.contains(first) || *first == b' ' || text.ends_with(' ') {
+    if SPECIAL_FIRST_BYTES.contains(first) || *first == b' ' || text.ends_with(' ') {
         return false;
     }
     if *first == b'-' {
         // Accept a command-line flag, such as `-c` or `--v=6`.
         let name = text.trim_start_matches('-');
-        return name.as_bytes().first().is_some_and(u8::is_ascii_alphabetic) && !is_word(name);
+        return name.as_bytes().first().is_some_and(u8::is_ascii_alphabetic) && !is_reserved_word(name);
     }
     if first.is_ascii_digit() {
         return is_address(text) || is_uid(bytes) || has_non_numeric_letter(bytes);
     }
-    !is_word(text)
+    !is_reserved_word(text)
 }
 
-fn is_word(text: &str) -> bool {
-    text.len() <= 8 && WORDS.iter().any(|word| text.eq_ignore_ascii_case(word))
+fn is_reserved_word(text: &str) -> bool {
+    text.len() <= 8 && RESERVED_WORDS.iter().any(|word| text.eq_ignore_ascii_case(word))
 }
 
 /// Whether a scalar that starts with a digit has a letter that cannot occur in a timestamp, or in a number of any base or with an exponent.
@@ -80,11 +87,11 @@ fn has_non_numeric_letter(bytes: &[u8]) -> bool {
 
 /// Whether `bytes` is a UUID.
 fn is_uid(bytes: &[u8]) -> bool {
-    let right = |(at, byte): (usize, &u8)| match at {
+    let is_expected_byte = |(at, byte): (usize, &u8)| match at {
         8 | 13 | 18 | 23 => *byte == b'-',
         _ => byte.is_ascii_hexdigit(),
     };
-    bytes.len() == 36 && bytes.iter().enumerate().all(right)
+    bytes.len() == 36 && bytes.iter().enumerate().all(is_expected_byte)
 }
 
 /// Whether `text` is an IPv4 address or CIDR, which has too many dots to be a number.
@@ -116,7 +123,7 @@ pub(super) fn quote_end(text: &str, quote: u8) -> Option<usize> {
 }
 
 /// Writes a double-quoted string, if it ends on the same line and uses only escapes that JSON also has.
-pub(super) fn quoted(text: &str, out: &mut Vec<u8>) -> Option<()> {
+pub(super) fn double_quoted(text: &str, out: &mut Vec<u8>) -> Option<()> {
     if quote_end(text, b'"')? != text.len() || !text.is_ascii() {
         return None;
     }
@@ -136,7 +143,7 @@ pub(super) fn quoted(text: &str, out: &mut Vec<u8>) -> Option<()> {
 }
 
 /// Writes a single-quoted string, if it ends on the same line.
-pub(super) fn single(text: &str, out: &mut Vec<u8>) -> Option<()> {
+pub(super) fn single_quoted(text: &str, out: &mut Vec<u8>) -> Option<()> {
     if text.len() < 2 || quote_end(text, b'\'')? != text.len() {
         return None;
     }

@@ -16,20 +16,20 @@ fn by_fast_path(text: &str) -> Option<Value> {
 }
 
 /// Prints a value as kubectl does: keys are sorted, and a list has the same indentation as its key.
-fn printed(value: &Value, indent: usize, out: &mut String) {
+fn print_like_kubectl(value: &Value, indent: usize, out: &mut String) {
     let pad = " ".repeat(indent);
     match value {
         Value::Object(map) => {
             for (key, value) in map {
                 let _ = write!(out, "{pad}{}:", scalar(&Value::from(key.as_str())));
-                below(value, indent, out);
+                print_after_key(value, indent, out);
             }
         }
         Value::Array(items) => {
             for item in items {
                 let mut text = String::new();
                 match item {
-                    Value::Object(map) if !map.is_empty() => printed(item, indent + 2, &mut text),
+                    Value::Object(map) if !map.is_empty() => print_like_kubectl(item, indent + 2, &mut text),
                     _ => text = format!("{pad}  {}\n", scalar(item)),
                 }
                 text.replace_range(indent..=indent, "-");
@@ -42,15 +42,15 @@ fn printed(value: &Value, indent: usize, out: &mut String) {
     }
 }
 
-fn below(value: &Value, indent: usize, out: &mut String) {
+fn print_after_key(value: &Value, indent: usize, out: &mut String) {
     match value {
         Value::Object(map) if !map.is_empty() => {
             out.push('\n');
-            printed(value, indent + 2, out);
+            print_like_kubectl(value, indent + 2, out);
         }
         Value::Array(items) if !items.is_empty() => {
             out.push('\n');
-            printed(value, indent, out);
+            print_like_kubectl(value, indent, out);
         }
         Value::String(text)
             if text.contains('\n') && !text.starts_with([' ', '\n']) && !text.ends_with("\n\n") =>
@@ -176,7 +176,7 @@ proptest! {
     fn the_fast_path_agrees_with_the_library_on_kubectl_output(value in value(), indent in 0..3usize) {
         let value = json!({"a": value});
         let mut text = String::new();
-        printed(&value, indent, &mut text);
+        print_like_kubectl(&value, indent, &mut text);
         if let Some(read) = by_fast_path(&text) {
             prop_assert_eq!(Some(read), by_library(&text), "{}", text);
         }

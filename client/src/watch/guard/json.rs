@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_do_not_depend_on_chunks() {
+    fn line_splitting_is_independent_of_the_chunk_size() {
         let text = "first\n\nsecond\r\nlast";
         for size in 1..=text.len() {
             let (mut lines, mut buffer, mut found) = (Lines::default(), BytesMut::new(), Vec::new());

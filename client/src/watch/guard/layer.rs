@@ -92,7 +92,7 @@ impl Guard {
             body
         };
         let version = request::list_version(&page)?;
-        check_width(&version);
+        log_if_version_is_not_u64(&version);
         state.page_received(version);
         Ok(page)
     }
@@ -153,7 +153,7 @@ impl Guard {
             let mut state = self.state.lock();
             state.phase = Phase::Interrupted;
             state.failed_to_open = true;
-            state.only_lists = matches!(
+            state.lists_may_work = matches!(
                 error,
                 WatchError::Refused(RequestError::Rejected { code: 403, .. } | RequestError::Unknown(_))
             );
@@ -184,7 +184,7 @@ impl Guard {
 }
 
 /// The controllers store versions as 64-bit numbers, like etcd. Logs once if the server's versions are not such numbers.
-fn check_width(version: &str) {
+fn log_if_version_is_not_u64(version: &str) {
     static LOGGED: AtomicBool = AtomicBool::new(false);
     if version.parse::<u64>().is_err() && !LOGGED.swap(true, Ordering::Relaxed) {
         tracing::error!(

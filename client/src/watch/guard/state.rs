@@ -61,7 +61,7 @@ pub(crate) struct State {
     /// The last request for a watch failed.
     pub(super) failed_to_open: bool,
     /// The server denied that request or had an internal error, so lists may work although watches do not.
-    pub(crate) only_lists: bool,
+    pub(crate) lists_may_work: bool,
     pub(crate) format: Format,
     /// The protobuf objects behind the placeholder that the watcher is reading.
     pub(crate) batch: Batch,

@@ -18,7 +18,7 @@ use super::trend::Trend;
 use crate::ledger::Ledger;
 
 /// Counts the findings of the audits, by reason.
-type Findings = Box<dyn Fn() -> BTreeMap<&'static str, usize> + Send + Sync>;
+type FindingCounter = Box<dyn Fn() -> BTreeMap<&'static str, usize> + Send + Sync>;
 
 /// The gauges. They have no series until the controllers run.
 #[derive(Clone, Default)]
@@ -27,7 +27,7 @@ pub struct Gauges(Arc<OnceLock<Sources>>);
 /// The sources of the gauges, and the history of usage.
 struct Sources {
     ledger: Ledger,
-    findings: Findings,
+    findings: FindingCounter,
     since: Instant,
     /// The trends of the address ranges and of the node port ranges.
     trends: Mutex<[Trends; 2]>,
@@ -85,7 +85,7 @@ impl Gauges {
         gauges
     }
 
-    pub(super) fn attach(&self, ledger: Ledger, findings: Findings) {
+    pub(super) fn attach(&self, ledger: Ledger, findings: FindingCounter) {
         let (since, trends) = (Instant::now(), Mutex::default());
         let _ = self.0.set(Sources { ledger, findings, since, trends });
     }

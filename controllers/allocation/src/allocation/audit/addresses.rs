@@ -38,7 +38,8 @@ pub(super) fn audit_addresses(
 fn is_consistent(cache: &LedgerCache, key: &ServiceKey) -> bool {
     let Some(service) = cache.service(key) else { return false };
     let addresses = service.addresses();
-    let recorded: SmallVec<[Option<IpAddr>; 2]> = own_records(cache, key).map(Record::address).collect();
+    let recorded: SmallVec<[Option<IpAddr>; 2]> =
+        address_records_of(cache, key).map(Record::address).collect();
     service.invalid().is_empty()
         && recorded.len() == addresses.len()
         && addresses
@@ -53,7 +54,7 @@ fn find_inconsistencies(cache: &LedgerCache, key: &ServiceKey, now: Seconds, pla
     let addresses = service.map(CachedService::addresses).unwrap_or_default();
     let of_addresses = addresses.iter().filter_map(|ip| cache.record(RecordKind::Address, &ip.to_string()));
     let mut compared: Vec<AddressRecord> = Vec::new();
-    for record in of_addresses.chain(own_records(cache, key)) {
+    for record in of_addresses.chain(address_records_of(cache, key)) {
         let Some(address) = record.address() else { continue };
         let is_unused = !addresses.contains(&address);
         if compared.iter().any(|earlier| earlier.address == address)
@@ -104,7 +105,7 @@ fn plan_repairs(cache: &LedgerCache, key: &ServiceKey, plan: &mut AuditPlan) {
 fn plan_finalizers(cache: &LedgerCache, key: &ServiceKey, protect: bool, plan: &mut AuditPlan) {
     let is_in_use =
         |address| cache.service(key).is_some_and(|service| service.has_value(Value::Address(address)));
-    for record in own_records(cache, key) {
+    for record in address_records_of(cache, key) {
         let needs_finalizer = protect && record.address().is_some_and(is_in_use);
         match (needs_finalizer, record.has_finalizer()) {
             (true, false) if !record.is_being_deleted() && !record.is_assumed() => {
@@ -119,6 +120,6 @@ fn plan_finalizers(cache: &LedgerCache, key: &ServiceKey, protect: bool, plan: &
 }
 
 /// The IPAddresses that name this Service as their parent.
-fn own_records<'a>(cache: &'a LedgerCache, key: &ServiceKey) -> impl Iterator<Item = &'a Record> {
+fn address_records_of<'a>(cache: &'a LedgerCache, key: &ServiceKey) -> impl Iterator<Item = &'a Record> {
     cache.records_of(key).filter(|record| record.kind == RecordKind::Address)
 }

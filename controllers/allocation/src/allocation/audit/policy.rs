@@ -36,7 +36,12 @@ impl PolicyAudit {
     }
 
     /// Whether the Service has violations, or had violations at its last audit.
-    pub(crate) fn concerns(&self, controller: Controller, cache: &LedgerCache, key: &ServiceKey) -> bool {
+    pub(crate) fn has_or_had_violations(
+        &self,
+        controller: Controller,
+        cache: &LedgerCache,
+        key: &ServiceKey,
+    ) -> bool {
         !violations(controller, cache, key).is_empty() || self.0.lock().contains_key(key)
     }
 

@@ -90,7 +90,7 @@ impl Reconciler for Audit {
             .lock()
             .values_mut()
             .flat_map(BTreeMap::values_mut)
-            .for_each(|found| found.repeat = true);
+            .for_each(|tracked| tracked.repeat = true);
         self.queues.enqueue_everything(self.controller, Urgency::Now, Event::Time);
     }
 }
@@ -99,8 +99,10 @@ impl Audit {
     /// The number of reported findings, by reason.
     pub(crate) fn counts(&self) -> BTreeMap<&'static str, usize> {
         let mut counts = BTreeMap::new();
-        for found in self.findings.lock().values().flat_map(BTreeMap::values).filter(|found| found.reported) {
-            *counts.entry(found.reason).or_default() += 1;
+        for tracked in
+            self.findings.lock().values().flat_map(BTreeMap::values).filter(|tracked| tracked.reported)
+        {
+            *counts.entry(tracked.reason).or_default() += 1;
         }
         counts
     }
@@ -119,7 +121,7 @@ impl Audit {
             let plan = self.plan(cache, service);
             let has_work =
                 !plan.is_clean() || plan.recheck_after.is_some() || with_findings.contains(service);
-            has_work || self.policy.concerns(self.controller, cache, service)
+            has_work || self.policy.has_or_had_violations(self.controller, cache, service)
         });
     }
 
@@ -162,19 +164,19 @@ impl Audit {
     fn track(&self, key: &ServiceKey, findings: &[Finding]) -> Option<Duration> {
         let now = Instant::now();
         let mut current: BTreeMap<String, TrackedFinding> = self.ledger.with(|cache| {
-            let found = |finding| TrackedFinding {
+            let tracked = |finding| TrackedFinding {
                 reason: messages::reason(cache, finding),
                 due: now + REPORT_DELAY,
                 reported: false,
                 repeat: false,
             };
-            findings.iter().map(|finding| (messages::identity(finding), found(finding))).collect()
+            findings.iter().map(|finding| (messages::identity(finding), tracked(finding))).collect()
         });
         let mut all = self.findings.lock();
         for (identity, earlier) in all.remove(key).unwrap_or_default() {
-            current.entry(identity).and_modify(|found| *found = earlier);
+            current.entry(identity).and_modify(|tracked| *tracked = earlier);
         }
-        let due = current.values().map(|found| found.due).max()?;
+        let due = current.values().map(|tracked| tracked.due).max()?;
         all.insert(key.clone(), current);
         (due > now).then(|| due - now)
     }
@@ -202,12 +204,14 @@ impl Audit {
         for finding in findings {
             let event = self.ledger.with(|cache| self.event(cache, finding));
             let mut all = self.findings.lock();
-            let found = all.get_mut(key).and_then(|own| own.get_mut(&messages::identity(finding)));
-            let Some(found) = found else { continue };
-            if (!found.reported || found.repeat) && self.repair != Repair::Off {
+            let tracked = all
+                .get_mut(key)
+                .and_then(|service_findings| service_findings.get_mut(&messages::identity(finding)));
+            let Some(tracked) = tracked else { continue };
+            if (!tracked.reported || tracked.repeat) && self.repair != Repair::Off {
                 attempt.emit(event);
             }
-            (found.reported, found.repeat) = (true, false);
+            (tracked.reported, tracked.repeat) = (true, false);
         }
     }
 

@@ -23,7 +23,7 @@ fn ledger() -> Ledger {
     ledger
 }
 
-fn service(cache: &mut LedgerCache, name: &str, metadata: &Value, spec: &Value) {
+fn add_service(cache: &mut LedgerCache, name: &str, metadata: &Value, spec: &Value) {
     let mut object = json!({"metadata": {"name": name, "namespace": "shop", "uid": format!("uid-{name}"),
             "resourceVersion": "5"}, "spec": spec});
     for (key, value) in metadata.as_object().into_iter().flatten() {
@@ -32,7 +32,7 @@ fn service(cache: &mut LedgerCache, name: &str, metadata: &Value, spec: &Value) 
     cache.set_service(&serde_json::from_value(object).unwrap(), NOW);
 }
 
-fn address(cache: &mut LedgerCache, ip: &str, parent: &str, managed: bool, age: Seconds) {
+fn add_address(cache: &mut LedgerCache, ip: &str, parent: &str, managed: bool, age: Seconds) {
     let created = jiff::Timestamp::from_second(NOW - age).unwrap().to_string();
     let labels =
         if managed { json!({"ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io"}) } else { json!({}) };
@@ -62,16 +62,21 @@ fn reasons(cache: &LedgerCache, plan: &AuditPlan) -> Vec<&'static str> {
 fn audit_addresses_compares_a_service_with_its_record(
     #[case] ip: &str,
     #[case] record: Option<(&str, bool, Seconds)>,
-    #[case] found: &[&str],
+    #[case] expected_reasons: &[&str],
 ) {
     ledger().with(|cache| {
-        service(cache, "a", &json!({}), &json!({"type": "ClusterIP", "clusterIP": ip, "clusterIPs": [ip]}));
+        add_service(
+            cache,
+            "a",
+            &json!({}),
+            &json!({"type": "ClusterIP", "clusterIP": ip, "clusterIPs": [ip]}),
+        );
         if let Some((parent, managed, age)) = record {
-            address(cache, ip, parent, managed, age);
+            add_address(cache, ip, parent, managed, age);
         }
         let plan = audit_addresses(cache, &key("a"), false, NOW);
-        assert_eq!(reasons(cache, &plan), found);
-        assert_eq!(plan.creates.len(), usize::from(found == ["ClusterIPNotAllocated"]));
+        assert_eq!(reasons(cache, &plan), expected_reasons);
+        assert_eq!(plan.creates.len(), usize::from(expected_reasons == ["ClusterIPNotAllocated"]));
         assert_eq!(plan.releases, []);
     });
 }
@@ -82,7 +87,7 @@ fn audit_addresses_compares_a_service_with_its_record(
 #[case("::ffff:10.96.0.5", true)]
 fn message_names_a_non_canonical_spelling(#[case] ip: &str, #[case] is_named: bool) {
     ledger().with(|cache| {
-        service(cache, "a", &json!({}), &json!({"type": "ClusterIP", "clusterIPs": [ip]}));
+        add_service(cache, "a", &json!({}), &json!({"type": "ClusterIP", "clusterIPs": [ip]}));
         let text = message(cache, &audit_addresses(cache, &key("a"), false, NOW).findings[0], true);
         assert!(text.contains(ip), "{text}");
         assert_eq!(text.ends_with("with the canonical form 10.96.0.5"), is_named, "{text}");
@@ -96,7 +101,7 @@ fn audits_skip_a_service_that_is_being_deleted() {
         let deleted = json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["example.com/x"]});
         let spec = json!({"type": "NodePort", "clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5"],
                 "ports": [{"port": 80, "nodePort": 80}]});
-        service(cache, "a", &deleted, &spec);
+        add_service(cache, "a", &deleted, &spec);
         assert_eq!(audit_addresses(cache, &key("a"), true, NOW), AuditPlan::default());
         assert_eq!(audit_node_ports(cache, &key("a")), AuditPlan::default());
     });
@@ -112,20 +117,20 @@ fn audit_addresses_releases_an_unused_record_after_the_grace_period(
     #[case] parent: &str,
     #[case] managed: bool,
     #[case] age: Seconds,
-    #[case] found: &[&str],
+    #[case] expected_reasons: &[&str],
     #[case] recheck_after: Option<Seconds>,
 ) {
     ledger().with(|cache| {
-        service(
+        add_service(
             cache,
             "a",
             &json!({}),
             &json!({"type": "ClusterIP", "clusterIP": "None", "clusterIPs": ["None"]}),
         );
-        address(cache, "10.96.0.9", parent, managed, age);
+        add_address(cache, "10.96.0.9", parent, managed, age);
         let plan = audit_addresses(cache, &key(parent), false, NOW);
-        assert_eq!(reasons(cache, &plan), found);
-        assert_eq!((plan.releases.len(), plan.recheck_after), (found.len(), recheck_after));
+        assert_eq!(reasons(cache, &plan), expected_reasons);
+        assert_eq!((plan.releases.len(), plan.recheck_after), (expected_reasons.len(), recheck_after));
     });
 }
 
@@ -147,11 +152,11 @@ fn audit_node_ports_keeps_the_record_of_a_pending_service() {
             };
             cache.set_port(&port("uid-a"), NOW);
             assert_eq!(releases(cache), 1, "there is no Service");
-            service(cache, "a", &json!({}), &spec(Value::Null));
+            add_service(cache, "a", &json!({}), &spec(Value::Null));
             assert_eq!(releases(cache), 0, "the Service is pending");
-            service(cache, "a", &json!({"uid": "another"}), &spec(Value::Null));
+            add_service(cache, "a", &json!({"uid": "another"}), &spec(Value::Null));
             assert_eq!(releases(cache), 1, "the Service was recreated");
-            service(cache, "a", &json!({"resourceVersion": "7"}), &spec(json!(30006)));
+            add_service(cache, "a", &json!({"resourceVersion": "7"}), &spec(json!(30006)));
             assert_eq!(releases(cache), 1, "the Service has another port");
         });
 }
@@ -164,8 +169,8 @@ fn audit_addresses_keeps_the_old_record_of_a_pending_service(
     #[case] releases: usize,
 ) {
     ledger().with(|cache| {
-        service(cache, "a", &json!({}), &json!({"type": "ClusterIP", "ports": [{"port": 80}]}));
-        address(cache, "10.96.0.9", "a", true, 2 * LEAK_GRACE);
+        add_service(cache, "a", &json!({}), &json!({"type": "ClusterIP", "ports": [{"port": 80}]}));
+        add_address(cache, "10.96.0.9", "a", true, 2 * LEAK_GRACE);
         let mut record = cache.record(RecordKind::Address, "10.96.0.9").unwrap().clone();
         record.parent_uid = Some(parent_uid.into());
         cache.set_record(record, NOW);
@@ -192,9 +197,9 @@ fn audit_addresses_keeps_a_finalizer_on_addresses_in_use(
     ledger().with(|cache| {
         if service_exists {
             let spec = json!({"type": "ClusterIP", "clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5"]});
-            service(cache, "a", &json!({}), &spec);
+            add_service(cache, "a", &json!({}), &spec);
         }
-        address(cache, "10.96.0.5", "a", true, 0);
+        add_address(cache, "10.96.0.5", "a", true, 0);
         let mut record = cache.record(RecordKind::Address, "10.96.0.5").unwrap().clone();
         (record.guarded, record.going, record.version) = (has_finalizer, is_being_deleted, 9);
         cache.set_record(record, NOW);
@@ -208,13 +213,13 @@ fn audit_node_ports_prefers_the_older_of_two_services() {
     ledger().with(|cache| {
         let spec = json!({"type": "NodePort", "clusterIP": "10.96.0.5", "clusterIPs": ["10.96.0.5"],
                 "ports": [{"port": 80, "nodePort": 30005}]});
-        service(cache, "a", &json!({"creationTimestamp": "2026-01-02T00:00:00Z"}), &spec);
-        service(cache, "b", &json!({"creationTimestamp": "2026-01-01T00:00:00Z"}), &spec);
+        add_service(cache, "a", &json!({"creationTimestamp": "2026-01-02T00:00:00Z"}), &spec);
+        add_service(cache, "b", &json!({"creationTimestamp": "2026-01-01T00:00:00Z"}), &spec);
         let (a, b) = (audit_node_ports(cache, &key("a")), audit_node_ports(cache, &key("b")));
         assert_eq!((reasons(cache, &a), reasons(cache, &b)), (vec!["PortAlreadyAllocated"], vec![]));
         let outside = json!({"type": "NodePort", "clusterIP": "10.96.0.6", "clusterIPs": ["10.96.0.6"],
                 "ports": [{"port": 80, "nodePort": 32000}]});
-        service(cache, "c", &json!({}), &outside);
+        add_service(cache, "c", &json!({}), &outside);
         let plan = audit_node_ports(cache, &key("c"));
         assert_eq!(reasons(cache, &plan), ["PortOutOfRange"]);
         assert_eq!(plan.creates.len(), 1, "a port outside the range is still recorded");
@@ -227,13 +232,13 @@ fn audit_node_ports_prefers_the_older_of_two_services() {
 fn audit_node_ports_prefers_the_holder_of_the_record_to_an_older_service(#[case] sharing: PortSharing) {
     Ledger::new("30000-30019".parse().unwrap(), sharing, |_: Changes| {}).with(|cache| {
         let contested = json!({"name": "http", "port": 80, "protocol": "TCP", "nodePort": 30005});
-        let own = json!({"name": "https", "port": 443, "protocol": "TCP", "nodePort": 30006});
+        let uncontested = json!({"name": "https", "port": 443, "protocol": "TCP", "nodePort": 30006});
         for (name, created, ports) in [
             ("holder", "2026-01-02T00:00:00Z", json!([contested])),
-            ("older", "2026-01-01T00:00:00Z", json!([contested, own])),
+            ("older", "2026-01-01T00:00:00Z", json!([contested, uncontested])),
         ] {
             let spec = json!({"type": "NodePort", "ports": ports});
-            service(cache, name, &json!({"creationTimestamp": created}), &spec);
+            add_service(cache, name, &json!({"creationTimestamp": created}), &spec);
             let records = desired_node_ports(cache, &key(name), cache.service(&key(name)).unwrap());
             for desired in records {
                 if cache.record(RecordKind::Port, &desired.name).is_none() {

@@ -40,7 +40,8 @@ pub(crate) struct Write {
 pub(crate) fn decide(cache: &LedgerCache, range: &NodePortRange, now: Timestamp) -> RangeDecision {
     let is_being_deleted = range.metadata.deletion_timestamp.is_some();
     // Inside kube-apiserver's range every port stays valid without this object. A finalizer would only block an uninstall.
-    let needs_finalizer = cache.allocations().ports.limit().is_none() && !is_within_flag(cache, range);
+    let needs_finalizer =
+        cache.allocations().ports.limit().is_none() && !is_default_range_within_flag(cache, range);
     let blockers = if is_being_deleted && needs_finalizer { blockers(cache, range) } else { Vec::new() };
     if is_being_deleted && blockers.is_empty() {
         return RangeDecision {
@@ -98,16 +99,16 @@ fn conditions(
         conditions.retain(|condition| condition.type_ != COMPLIANT);
         return conditions;
     }
-    let own: Vec<_> = cache
+    let range_violations: Vec<_> = cache
         .violations()
         .filter(|(_, found)| found.pool().is_none() && Some(&found.object) == range.metadata.name.as_ref())
         .collect();
-    with_condition(&conditions, compliance(&own), generation, now)
+    with_condition(&conditions, compliance(&range_violations), generation, now)
 }
 
 /// Whether this is the default range, and all its ports are within `--service-node-port-range`. That flag applies when there is no default
 /// range.
-fn is_within_flag(cache: &LedgerCache, range: &NodePortRange) -> bool {
+fn is_default_range_within_flag(cache: &LedgerCache, range: &NodePortRange) -> bool {
     range.metadata.name.as_deref() == Some(DEFAULT_RANGE) && is_within(range, cache.flag_ports())
 }
 
@@ -208,7 +209,7 @@ pub(crate) fn with_condition(
     conditions
 }
 
-fn span(range: &NodePortRange) -> std::ops::RangeInclusive<i32> {
+fn port_span(range: &NodePortRange) -> std::ops::RangeInclusive<i32> {
     range.spec.first_port..=range.spec.last_port
 }
 
@@ -226,8 +227,8 @@ fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> WantedConditio
     let name = range.metadata.name.as_deref().unwrap_or_default();
     let overlaps = cache.port_ranges().iter().filter(|(other, object)| {
         *other != name
-            && span(object).start() <= span(range).end()
-            && span(range).start() <= span(object).end()
+            && port_span(object).start() <= port_span(range).end()
+            && port_span(range).start() <= port_span(object).end()
     });
     let takes_precedence = |other: Role| precedence(other) > precedence(range.spec.role);
     let overlaps: Vec<String> = overlaps
@@ -279,12 +280,12 @@ fn blockers(cache: &LedgerCache, range: &NodePortRange) -> Vec<(u16, String)> {
                 other != name
                     && object.metadata.deletion_timestamp.is_none()
                     && object.spec.role != Role::Excluded
-                    && span(object).contains(&i32::from(port))
+                    && port_span(object).contains(&i32::from(port))
             })
     };
     let held = cache.allocations().ports.held();
     let inside =
-        held.filter(|(port, _)| span(range).contains(&i32::from(*port)) && !is_in_another_range(*port));
+        held.filter(|(port, _)| port_span(range).contains(&i32::from(*port)) && !is_in_another_range(*port));
     inside.filter_map(|(port, holders)| Some((port, holders.first()?.owner.to_string()))).collect()
 }
 
