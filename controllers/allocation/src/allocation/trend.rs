@@ -44,8 +44,8 @@ impl Trend {
         let points: Vec<(f64, f64)> = counts
             .map(|(when, count)| (-now.saturating_sub(when).as_secs_f64(), count as f64 - used as f64))
             .collect();
-        let number = points.len() as f64;
-        let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / number;
+        let point_count = points.len() as f64;
+        let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / point_count;
         let (time, count) = (mean(|point| point.0), mean(|point| point.1));
         let covariance: f64 = points.iter().map(|point| (point.0 - time) * (point.1 - count)).sum();
         let variance: f64 = points.iter().map(|point| (point.0 - time).powi(2)).sum();
@@ -62,7 +62,7 @@ mod tests {
     }
 
     /// The estimate after these counts, which are a minute apart.
-    fn after(counts: impl IntoIterator<Item = u64>, free: u64) -> Option<Duration> {
+    fn estimate_after(counts: impl IntoIterator<Item = u64>, free: u64) -> Option<Duration> {
         let (mut trend, mut estimate) = (Trend::default(), None);
         for (minute, count) in (0..).zip(counts) {
             estimate = trend.full_in(minutes(minute), count, free);
@@ -74,27 +74,27 @@ mod tests {
     #[test]
     fn full_in_extrapolates_a_steady_rate() {
         // At two allocations a minute, the remaining 100 values last 50 minutes.
-        let estimate = after((0..120).map(|minute| 1_000_000 + 2 * minute), 100).unwrap();
+        let estimate = estimate_after((0..120).map(|minute| 1_000_000 + 2 * minute), 100).unwrap();
         assert!(estimate.abs_diff(minutes(50)) < Duration::from_secs(1), "{estimate:?}");
     }
 
     #[test]
     fn full_in_predicts_nothing_without_history_or_growth() {
-        assert_eq!(after(0..29, 100), None);
-        assert_eq!(after([7; 100], 100), None);
-        assert_eq!(after((0..100).rev(), 100), None);
-        assert_eq!(after([], 100), None);
+        assert_eq!(estimate_after(0..29, 100), None);
+        assert_eq!(estimate_after([7; 100], 100), None);
+        assert_eq!(estimate_after((0..100).rev(), 100), None);
+        assert_eq!(estimate_after([], 100), None);
     }
 
     #[test]
     fn full_in_ignores_samples_older_than_a_day() {
-        let grew = (0..600).map(|minute| minute * 100);
+        let growing = (0..600).map(|minute| minute * 100);
         let steady = std::iter::repeat_n(60_000, 25 * 60);
-        assert_eq!(after(grew.chain(steady), 100), None);
+        assert_eq!(estimate_after(growing.chain(steady), 100), None);
     }
 
     #[test]
     fn full_in_is_zero_for_a_full_range() {
-        assert_eq!(after(0..60, 0), Some(Duration::ZERO));
+        assert_eq!(estimate_after(0..60, 0), Some(Duration::ZERO));
     }
 }

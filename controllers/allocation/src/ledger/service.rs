@@ -110,7 +110,7 @@ impl CachedService {
 
     /// Whether its spec has this cluster IP or node port.
     pub(crate) fn has_value(&self, value: Value) -> bool {
-        self.values().any(|own| own == value)
+        self.values().any(|candidate| candidate == value)
     }
 
     /// Its cluster IPs.
@@ -125,7 +125,8 @@ impl CachedService {
 
     /// The text of this cluster IP in the spec, if that text is not in canonical form.
     pub(crate) fn non_canonical_spelling(&self, address: IpAddr) -> Option<&str> {
-        let (_, text) = self.extras.as_ref()?.non_canonical.iter().find(|(own, _)| *own == address)?;
+        let (_, text) =
+            self.extras.as_ref()?.non_canonical.iter().find(|(candidate, _)| *candidate == address)?;
         Some(text)
     }
 

@@ -35,7 +35,7 @@ use crate::watch::stream::WatchEvent;
 type Name = (String, String);
 
 /// A function that starts one watch.
-type Start = Box<dyn FnOnce(&mut WatchSet) + Send>;
+type StartWatch = Box<dyn FnOnce(&mut WatchSet) + Send>;
 
 /// How the objects of a kind are cached.
 struct Handlers<K> {
@@ -95,14 +95,14 @@ pub fn watch_cluster(
         outage: Arc::default(),
     });
     let mut all = vec![
-        shared.follow(services()),
-        shared.follow(addresses()),
-        shared.follow(cidrs()),
-        shared.follow(ports()),
-        shared.follow(port_ranges()),
+        shared.declare_watch(services()),
+        shared.declare_watch(addresses()),
+        shared.declare_watch(cidrs()),
+        shared.declare_watch(ports()),
+        shared.declare_watch(port_ranges()),
     ];
     if options.pools {
-        all.extend([shared.follow(namespaces()), shared.follow(pools())]);
+        all.extend([shared.declare_watch(namespaces()), shared.declare_watch(pools())]);
     }
     let mut watches = WatchSet::new(client.clone(), Arc::clone(&shared.outage), shutdown.clone());
     let work = async move {
@@ -213,7 +213,7 @@ struct SharedState {
 
 impl SharedState {
     /// Declares the watch of one kind. The ledger is incomplete until that kind is listed.
-    fn follow<K: Watched>(self: &Arc<Self>, handlers: Handlers<K>) -> Start {
+    fn declare_watch<K: Watched>(self: &Arc<Self>, handlers: Handlers<K>) -> StartWatch {
         self.ledger.with(|cache| cache.expect_list(K::KIND.resource()));
         let shared = Arc::clone(self);
         Box::new(move |watches| {
@@ -324,8 +324,8 @@ impl Observer for LedgerWatch {
         self.shared.ledger.with(|cache| cache.set_stale(kind.resource(), false));
     }
 
-    fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
-        self.report.failed(kind, error, again);
+    fn failed(&self, kind: ObjectKind, error: &WatchError, retry_delay: Duration) {
+        self.report.failed(kind, error, retry_delay);
         let is_served = !error.is_not_served(kind);
         self.shared.ledger.with(|cache| cache.set_stale(kind.resource(), is_served));
         if !is_served {

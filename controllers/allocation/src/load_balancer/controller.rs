@@ -56,7 +56,7 @@ pub fn add_to(runtime: &mut Runtime, settings: Settings) {
     runtime.follow_kind(Selectors::default(), &state, State::namespace_event);
     runtime.follow_kind(Selectors::default(), &state, State::node_event);
     runtime.follow_kind(Selectors::default(), &state, State::cidr_event);
-    runtime.follow_kind(Selectors::default(), &state, State::own_pool_event);
+    runtime.follow_kind(Selectors::default(), &state, State::native_pool_event);
     if let Some(namespace) = settings.metallb_namespace {
         let selectors = Selectors { fields: Some(format!("metadata.namespace={namespace}")), labels: None };
         runtime.follow_kind(selectors, &state, State::metallb_pool_event);
@@ -168,7 +168,7 @@ impl Reconciler<ObjectName> for Pools {
         let (name, now) = (attempt.key(), Timestamp::now());
         let kind =
             if name.namespace.is_empty() { PoolKind::LoadBalancerPool } else { PoolKind::IPAddressPool };
-        let (own, metallb, usage, conditions) = {
+        let (native_pool, metallb, usage, conditions) = {
             let State { caches, metrics, .. } = &mut *self.state.lock();
             let usage = caches.allocator(now.as_second()).usage(kind, &name.name, now.as_second());
             metrics.set_pool(kind, &name.name, usage.as_ref());
@@ -176,9 +176,9 @@ impl Reconciler<ObjectName> for Pools {
                 self.reported.lock().remove(name);
                 return Ok(None);
             };
-            let (own, metallb) =
-                (caches.own_pools.get(name).cloned(), caches.metallb_pools.get(name).cloned());
-            let stored = own.as_ref().map(pool::stored_level).unwrap_or_default();
+            let (native_pool, metallb) =
+                (caches.native_pools.get(name).cloned(), caches.metallb_pools.get(name).cloned());
+            let stored = native_pool.as_ref().map(pool::stored_level).unwrap_or_default();
             let level = self.reported.lock().entry(name.clone()).or_insert((Vec::new(), stored)).1;
             let conditions = pool::conditions(
                 &name.name,
@@ -186,13 +186,14 @@ impl Reconciler<ObjectName> for Pools {
                 level,
                 caches.services.values().map(|(service, _)| &**service),
             );
-            (own, metallb, usage, conditions)
+            (native_pool, metallb, usage, conditions)
         };
         let events = self.new_events(name, &usage, &conditions[1]);
         attempt.decided(|| format!("{}, {}", conditions[0].summary(), conditions[1].message));
         attempt.hold_back(POOL_INTERVAL);
-        if let Some(object) = own {
-            self.apply(attempt, &object, events, pool::own_status(&object, &usage, conditions, now)).await?;
+        if let Some(object) = native_pool {
+            self.apply(attempt, &object, events, pool::native_status(&object, &usage, conditions, now))
+                .await?;
         } else if let Some(object) = metallb {
             self.apply(attempt, &object, events, pool::metallb_status(&object, &usage)).await?;
         }
@@ -211,8 +212,9 @@ impl Pools {
     ) -> Vec<(&'static str, String)> {
         let level = crate::allocation::level_named(&filling.reason);
         let faults = usage.faults.iter().map(|fault| fault.message.clone()).collect();
-        let (known, before) = self.reported.lock().insert(name.clone(), (faults, level)).unwrap_or_default();
-        let new = usage.faults.iter().filter(|fault| !known.contains(&fault.message)).take(5);
+        let (reported_faults, before) =
+            self.reported.lock().insert(name.clone(), (faults, level)).unwrap_or_default();
+        let new = usage.faults.iter().filter(|fault| !reported_faults.contains(&fault.message)).take(5);
         let risen = (level > before).then(|| (level.reason(), filling.message.clone()));
         new.map(|fault| (fault.reason, fault.message.clone())).chain(risen).collect()
     }

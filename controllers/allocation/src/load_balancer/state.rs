@@ -48,7 +48,7 @@ pub(super) struct State {
 pub(super) struct Caches {
     /// LoadBalancers of every class, and Services that have external IPs or still have one of our conditions.
     pub(super) services: Cache<CachedService>,
-    pub(super) own_pools: Cache<LoadBalancerPool>,
+    pub(super) native_pools: Cache<LoadBalancerPool>,
     pub(super) metallb_pools: Cache<IPAddressPool>,
     pub(super) namespaces: Cache<Labels>,
     nodes: Cache<Vec<IpAddr>>,
@@ -85,7 +85,7 @@ impl Caches {
     }
 
     fn pools(&self) -> Vec<Pool> {
-        Pool::all(self.own_pools.values(), self.metallb_pools.values(), [])
+        Pool::all(self.native_pools.values(), self.metallb_pools.values(), [])
     }
 }
 
@@ -188,10 +188,10 @@ impl State {
         }
     }
 
-    pub(super) fn own_pool_event(&mut self, event: Watched<LoadBalancerPool>) {
-        for (name, old) in self.caches.own_pools.apply(event, Some) {
+    pub(super) fn native_pool_event(&mut self, event: Watched<LoadBalancerPool>) {
+        for (name, old) in self.caches.native_pools.apply(event, Some) {
             let is_same =
-                old.map(|old| old.spec).as_ref() == self.caches.own_pools.get(&name).map(|new| &new.spec);
+                old.map(|old| old.spec).as_ref() == self.caches.native_pools.get(&name).map(|new| &new.spec);
             self.pool_changed(name, is_same);
         }
     }
@@ -259,7 +259,7 @@ impl State {
 
     /// Enqueues pools by name. A key with a namespace is an IPAddressPool.
     pub(super) fn enqueue_pools(&self, event: Event, is_affected: impl Fn(&str) -> bool) {
-        let all = self.caches.own_pools.keys().chain(self.caches.metallb_pools.keys());
+        let all = self.caches.native_pools.keys().chain(self.caches.metallb_pools.keys());
         for name in all.filter(|name| is_affected(&name.name)) {
             self.pool_queue.enqueue(WorkItem::new(name.clone(), Urgency::Settle, event));
         }

@@ -146,10 +146,10 @@ impl CidrController {
         cidr: &Arc<ServiceCidr>,
         decision: &str,
     ) -> Answer<()> {
-        let nothing_else = |_| async { Ok::<_, Infallible>(Action::await_change()) };
+        let no_op_handler = |_| async { Ok::<_, Infallible>(Action::await_change()) };
         let patch = async {
             let patched =
-                finalizer(&self.api, keys::SERVICE_CIDR_FINALIZER, Arc::clone(cidr), nothing_else).await;
+                finalizer(&self.api, keys::SERVICE_CIDR_FINALIZER, Arc::clone(cidr), no_op_handler).await;
             patched.map(drop).map_err(|error| match error {
                 finalizer::Error::AddFinalizer(error) | finalizer::Error::RemoveFinalizer(error) => {
                     finalizer_error(&error)

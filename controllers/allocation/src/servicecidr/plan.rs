@@ -125,21 +125,25 @@ pub fn hold(
 }
 
 /// The other ranges that could cover the addresses of `range`. A range that is not [`usable`] covers nothing.
-fn others<'a>(range: &'a Range, ranges: &'a [Range]) -> impl Iterator<Item = &'a Range> {
+fn other_usable_ranges<'a>(range: &'a Range, ranges: &'a [Range]) -> impl Iterator<Item = &'a Range> {
     ranges.iter().filter(|other| other.name != range.name && usable(&other.prefixes).usable)
 }
 
 /// Whether each prefix is inside a ServiceCIDR that is not being deleted.
 fn is_inside_live_ranges(range: &Range, ranges: &[Range]) -> bool {
-    let live =
-        || others(range, ranges).filter(|other| other.deleted.is_none()).flat_map(|other| &other.prefixes);
+    let live = || {
+        other_usable_ranges(range, ranges)
+            .filter(|other| other.deleted.is_none())
+            .flat_map(|other| &other.prefixes)
+    };
     !range.prefixes.is_empty()
         && range.prefixes.iter().all(|prefix| live().any(|other| other.contains(prefix)))
 }
 
 /// The Service of each address that depends on this range.
 fn dependants(range: &Range, ranges: &[Range], addresses: &BTreeMap<IpAddr, Parent>) -> Vec<Parent> {
-    let inside = range.prefixes.iter().flat_map(|prefix| addresses.range(prefix.network()..=last(prefix)));
+    let inside =
+        range.prefixes.iter().flat_map(|prefix| addresses.range(prefix.network()..=last_address(prefix)));
     inside.filter(|(ip, _)| depends_on(**ip, range, ranges)).map(|(_, parent)| parent.clone()).collect()
 }
 
@@ -149,7 +153,7 @@ fn dependants(range: &Range, ranges: &[Range], addresses: &BTreeMap<IpAddr, Pare
 /// Without that rule, two ranges would each rely on the other, and both would be removed.
 fn depends_on(ip: IpAddr, range: &Range, ranges: &[Range]) -> bool {
     let Some(own_size) = host_bits_for(ip, range) else { return false };
-    others(range, ranges).all(|other| match host_bits_for(ip, other) {
+    other_usable_ranges(range, ranges).all(|other| match host_bits_for(ip, other) {
         Some(size) => other.deleted.is_some() && (own_size, &range.name) < (size, &other.name),
         None => true,
     })
@@ -164,10 +168,10 @@ fn host_bits_for(ip: IpAddr, range: &Range) -> Option<u8> {
 /// Whether a prefix allocates this address. A prefix never allocates its first address, and an IPv4 prefix never allocates its last
 /// address.
 fn is_allocatable(prefix: &IpNet, ip: IpAddr) -> bool {
-    prefix.contains(&ip) && ip != prefix.network() && !(ip.is_ipv4() && ip == last(prefix))
+    prefix.contains(&ip) && ip != prefix.network() && !(ip.is_ipv4() && ip == last_address(prefix))
 }
 
-fn last(prefix: &IpNet) -> IpAddr {
+fn last_address(prefix: &IpNet) -> IpAddr {
     match prefix {
         IpNet::V4(net) => IpAddr::V4(net.broadcast()),
         IpNet::V6(net) => IpAddr::V6(net.broadcast()),
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn blocked_names_the_first_services() {
+    fn the_blocked_condition_lists_only_the_first_services() {
         let parents: Vec<Parent> = ["a", "b", "c", "d", "e", "a"].map(parent).into();
         assert_eq!(holders(1, &parents[..1]), "1 address of Service default/a");
         assert_eq!(
@@ -257,10 +261,13 @@ mod tests {
 
     #[test]
     fn hold_uses_the_given_grace_period() {
-        let (gone, none) = ([range("a", "10.1.0.0/16", true)], BTreeMap::new());
+        let (terminating, none) = ([range("a", "10.1.0.0/16", true)], BTreeMap::new());
         let two = Duration::from_secs(2);
-        assert_eq!(hold(&gone[0], &gone, &none, two, 1000.5), Hold::Notice(Duration::from_millis(1500)));
-        assert_eq!(hold(&gone[0], &gone, &none, two, 1002.0), Hold::Free);
+        assert_eq!(
+            hold(&terminating[0], &terminating, &none, two, 1000.5),
+            Hold::Notice(Duration::from_millis(1500))
+        );
+        assert_eq!(hold(&terminating[0], &terminating, &none, two, 1002.0), Hold::Free);
     }
 
     #[test]
@@ -289,9 +296,9 @@ mod tests {
             ("172.20.8.0/22", ["172.20.8.0", "172.20.11.255"].as_slice(), "172.20.11.254"),
             ("fd12:34::/120", ["fd12:34::"].as_slice(), "fd12:34::ff"),
         ] {
-            let gone = [range("a", prefix, true)];
-            assert_eq!(hold_of_first(&gone, unused, 2000.0), Hold::Free, "{prefix}");
-            assert_eq!(hold_of_first(&gone, &[unused, &[used]].concat(), 2000.0), blocked_by(&[used]));
+            let terminating = [range("a", prefix, true)];
+            assert_eq!(hold_of_first(&terminating, unused, 2000.0), Hold::Free, "{prefix}");
+            assert_eq!(hold_of_first(&terminating, &[unused, &[used]].concat(), 2000.0), blocked_by(&[used]));
         }
         // The first and last addresses of a smaller range depend on the larger range.
         let both = [range("a", "172.20.8.0/22", true), range("b", "172.20.9.0/24", false)];
@@ -305,9 +312,9 @@ mod tests {
 
     #[test]
     fn hold_frees_an_unused_range_after_the_grace_period() {
-        let gone = [range("a", "fd00::/112", true)];
-        assert_eq!(hold_of_first(&gone, &[], 1004.0), Hold::Notice(Duration::from_secs(6)));
-        assert_eq!(hold_of_first(&gone, &[], 1010.0), Hold::Free);
-        assert_eq!(hold_of_first(&gone, &["fd00::ffff"], 1010.0), blocked_by(&["fd00::ffff"]));
+        let terminating = [range("a", "fd00::/112", true)];
+        assert_eq!(hold_of_first(&terminating, &[], 1004.0), Hold::Notice(Duration::from_secs(6)));
+        assert_eq!(hold_of_first(&terminating, &[], 1010.0), Hold::Free);
+        assert_eq!(hold_of_first(&terminating, &["fd00::ffff"], 1010.0), blocked_by(&["fd00::ffff"]));
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn text<'a>(claims: impl Iterator<Item = &'a Claim>, now: Millis) -> 
     let (current, expired): (Vec<_>, Vec<_>) = others.into_iter().partition(|claim| claim.is_current(now));
 
     let mut text = String::new();
-    for claim in current.into_iter().chain(services_in_turn(expired)) {
+    for claim in current.into_iter().chain(round_robin_by_service(expired)) {
         if text.len() >= MAX_BYTES {
             break;
         }
@@ -37,7 +37,7 @@ fn line(claim: &Claim) -> String {
 }
 
 /// Takes the first claim of each Service, then the second, and so on. A Service with many claims then displaces only its own claims.
-fn services_in_turn(claims: Vec<&Claim>) -> impl Iterator<Item = &Claim> {
+fn round_robin_by_service(claims: Vec<&Claim>) -> impl Iterator<Item = &Claim> {
     let mut counts: HashMap<&ServiceKey, usize> = HashMap::default();
     let mut turns = Vec::new();
     for claim in claims {

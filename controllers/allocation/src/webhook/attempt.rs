@@ -270,8 +270,8 @@ impl Attempt {
         let (overdue, leaked) = (claims.overdue(cache, now), claims.leaked(cache, now));
         let is_reused =
             |value: &Value| self.hints.preferred.contains(value) || self.hints.rolled_back.contains(value);
-        let mut drawn = self.decision.chosen.iter().filter(|value| !is_reused(value));
-        drawn.any(|value| {
+        let mut newly_chosen = self.decision.chosen.iter().filter(|value| !is_reused(value));
+        newly_chosen.any(|value| {
             (overdue.contains(value) && !self.hints.avoided.contains(value))
                 || (leaked.contains(value) && !self.hints.leaked.contains(value))
         })

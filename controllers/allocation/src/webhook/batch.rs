@@ -71,30 +71,30 @@ impl Batcher {
                 return;
             }
             jobs.retain(|(_, reply)| !reply.is_closed());
-            (jobs, pause) = self.round(jobs).await;
+            (jobs, pause) = self.decide_batch(jobs).await;
         }
     }
 
     /// Decides one batch. Returns the jobs that have to be decided again, and how soon.
-    async fn round(&mut self, queued: Vec<Queued>) -> (Vec<Queued>, Duration) {
+    async fn decide_batch(&mut self, queued: Vec<Queued>) -> (Vec<Queued>, Duration) {
         let jobs: Vec<&Job> = queued.iter().map(|(job, _)| job).collect();
         let deadline = call_deadline(jobs.iter().map(|job| job.deadline).min().unwrap_or_else(Instant::now));
         let share = if self.isolated { self.share } else { Share::WHOLE };
-        let (attempts, by_namespace) = self.ledger.with(|cache| {
+        let (attempts, needs_namespace_labels) = self.ledger.with(|cache| {
             let attempts = attempt(cache, &mut self.claims.lock(), share, jobs.iter().copied());
             (attempts, cache.pool_state().selects_namespaces())
         });
-        let unread = jobs.iter().filter(|job| by_namespace && job.namespace.is_none());
+        let unread = jobs.iter().filter(|job| needs_namespace_labels && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
-        let exchanges = attempts.iter().any(Attempt::needs_exchange);
+        let must_exchange = attempts.iter().any(Attempt::needs_exchange);
         let (namespaces, was_isolated) = (self.namespaces.clone(), self.isolated);
         let (labels, ()) = tokio::join!(read_labels(&namespaces, unread, deadline), async {
-            if exchanges {
+            if must_exchange {
                 self.exchange(deadline).await;
             }
         });
 
-        let mut again = Vec::new();
+        let mut to_retry = Vec::new();
         let mut pause = RETRY;
         for ((mut job, reply), mut attempt) in queued.into_iter().zip(attempts) {
             let Change { key, withdrawn, .. } = &*job.change;
@@ -121,9 +121,9 @@ impl Batcher {
                 let _ = reply.send(None);
             } else if is_relabelled || is_contested || is_unchecked {
                 pause = Duration::ZERO;
-                again.push((job, reply));
+                to_retry.push((job, reply));
             } else if attempt.waits {
-                again.push((job, reply));
+                to_retry.push((job, reply));
             } else {
                 if self.isolated && attempt.claim.is_some() && !job.is_superseded {
                     attempt.decision.warnings.push(format!(
@@ -140,7 +140,7 @@ impl Batcher {
                 let _ = reply.send(Some(attempt.decision));
             }
         }
-        (again, pause)
+        (to_retry, pause)
     }
 
     /// Publishes this replica's claims and reads the claims of the other replicas.

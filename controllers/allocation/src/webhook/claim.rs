@@ -168,12 +168,15 @@ impl Claim {
 
     /// Whether the request may still be stored.
     pub(super) fn is_open(&self, cache: &LedgerCache) -> bool {
-        self.outcome != Outcome::Rejected && self.ended(cache).is_none() && !self.is_superseded(cache)
+        self.outcome != Outcome::Rejected
+            && self.time_since_end(cache).is_none()
+            && !self.is_superseded(cache)
     }
 
     /// The values that the claim keeps from other requests.
     pub(super) fn held(&self, cache: &LedgerCache, now: Millis) -> impl Iterator<Item = Value> {
-        let holds_all = self.is_current(now) && self.ended(cache).is_none_or(|ago| ago < RELEASE_DELAY);
+        let holds_all =
+            self.is_current(now) && self.time_since_end(cache).is_none_or(|ago| ago < RELEASE_DELAY);
         let holds_addresses = self.is_valid_update() && self.age(now) < LONGEST_WRITE && self.is_open(cache);
         self.values.iter().copied().filter(move |value| match value {
             Value::Port(_) => holds_all,
@@ -192,11 +195,11 @@ impl Claim {
     /// Whether the claim has expired although its request may still be in flight.
     pub(super) fn is_overdue(&self, cache: &LedgerCache, now: Millis) -> bool {
         // The end of a claim that is older than the last list may have been missed.
-        let watched = || cache.releases.listed.map_or(Duration::MAX, |at| at.elapsed());
+        let time_since_list = || cache.releases.listed.map_or(Duration::MAX, |at| at.elapsed());
         !self.is_current(now)
             && self.age(now) < LONGEST_REQUEST
-            && self.age(now) < watched()
-            && self.ended(cache).is_none()
+            && self.age(now) < time_since_list()
+            && self.time_since_end(cache).is_none()
             && !self.values.iter().all(|value| cache.is_stored(*value))
     }
 
@@ -244,7 +247,7 @@ impl Claim {
     }
 
     /// How long ago the create was rolled back or the Service released a value, if that has been seen.
-    fn ended(&self, cache: &LedgerCache) -> Option<Duration> {
+    fn time_since_end(&self, cache: &LedgerCache) -> Option<Duration> {
         let is_released = |value: &&Value| {
             self.was_stored_and_released(**value, cache) || self.is_rolled_back(**value, cache)
         };

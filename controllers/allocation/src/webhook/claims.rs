@@ -197,8 +197,8 @@ impl Claims {
 
     /// The claims of the requests for this Service that may still be stored.
     pub(super) fn open(&self, service: &ServiceKey, cache: &LedgerCache, now: Millis) -> Vec<Claim> {
-        let own = self.of(service).filter(|claim| self.is_effective(claim, cache, now));
-        own.filter(|claim| claim.is_open(cache)).cloned().collect()
+        let of_service = self.of(service).filter(|claim| self.is_effective(claim, cache, now));
+        of_service.filter(|claim| claim.is_open(cache)).cloned().collect()
     }
 
     /// The values that the API server frees because an update of this Service has just been rejected.
@@ -318,7 +318,7 @@ mod tests {
     }
 
     /// A second replica that reads the first replica's claim from the Lease at `now`.
-    fn reading(claim: Claim, now: Millis) -> Claims {
+    fn replica_that_read(claim: Claim, now: Millis) -> Claims {
         let (mut first, mut second) = (Claims::new(1), Claims::new(2));
         first.add(claim);
         second.decode(&lease(&first, NOW), now);
@@ -326,10 +326,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_claim_binds_other_replicas_until_its_own_request_is_rolled_back() {
+    async fn other_replicas_respect_a_claim_until_its_request_is_rolled_back() {
         let (address, ledger) = (Value::parse("fd00::5").unwrap(), ledger());
         let service = ServiceKey::new("shop", "web\n1 1");
-        let second = reading(Claim { service, ..create(&[address, PORT]) }, NOW);
+        let second = replica_that_read(Claim { service, ..create(&[address, PORT]) }, NOW);
         ledger.with(|cache| {
             assert!(second.is_contested(PORT, &ServiceKey::new("shop", "api"), cache, NOW));
             cache.releases.note_deleted_ip_address(address, 9);
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn another_replica_avoids_an_expired_claim_until_its_request_must_have_ended() {
-        let second = reading(create(&[PORT]), EXPIRED);
+        let second = replica_that_read(create(&[PORT]), EXPIRED);
         ledger().with(|cache| {
             assert_eq!(
                 (second.pending(cache, EXPIRED), second.overdue(cache, EXPIRED)),
@@ -358,7 +358,7 @@ mod tests {
     #[test]
     fn an_update_holds_its_address_for_as_long_as_it_can_be_stored() {
         let address = Value::parse("10.96.0.5").unwrap();
-        let second = reading(update(&[address, PORT]), NOW);
+        let second = replica_that_read(update(&[address, PORT]), NOW);
         ledger().with(|cache| {
             store(cache, 7, 30000);
             cache.releases.note_deleted_ip_address(address, 10);
@@ -369,9 +369,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_valid_update_that_another_write_overtook_leaks() {
-        let valid = reading(update(&[PORT]), NOW);
-        let invalid = reading(Claim { outcome: Outcome::Failing, ..update(&[PORT]) }, NOW);
+    fn leaked_reports_only_a_valid_update_that_conflicted_with_another_write() {
+        let valid = replica_that_read(update(&[PORT]), NOW);
+        let invalid = replica_that_read(Claim { outcome: Outcome::Failing, ..update(&[PORT]) }, NOW);
         ledger().with(|cache| {
             store(cache, 7, 30000);
             assert_eq!(valid.leaked(cache, NOW), [], "it may still be stored");
@@ -390,7 +390,7 @@ mod tests {
     #[case::after_its_lifetime(EXPIRED)]
     #[tokio::test(start_paused = true)]
     async fn a_retry_on_another_replica_replaces_the_rejected_update(#[case] at: Millis) {
-        let (mut second, ledger) = (reading(update(&[PORT]), NOW), ledger());
+        let (mut second, ledger) = (replica_that_read(update(&[PORT]), NOW), ledger());
         second.add(Claim { at, ..update(&[Value::Port(30002)]) });
         let is_held =
             ledger.with(|cache| second.is_contested(PORT, &ServiceKey::new("shop", "api"), cache, at));
@@ -406,7 +406,7 @@ mod tests {
 
     #[test]
     fn an_update_that_another_replica_rejected_has_not_leaked() {
-        let mut second = reading(Claim { outcome: Outcome::Rejected, ..update(&[PORT]) }, NOW);
+        let mut second = replica_that_read(Claim { outcome: Outcome::Rejected, ..update(&[PORT]) }, NOW);
         second.add(update(&[PORT]));
         ledger().with(|cache| {
             store(cache, 7, 30000);
@@ -420,7 +420,7 @@ mod tests {
 
     #[test]
     fn an_old_claim_does_not_replace_a_new_one() {
-        let mut second = reading(create(&[PORT]), NOW);
+        let mut second = replica_that_read(create(&[PORT]), NOW);
         second.add(Claim { at: NOW - 100_000, ..create(&[Value::Port(30002)]) });
         assert!(ledger().with(|cache| second.is_contested(
             PORT,
@@ -433,7 +433,7 @@ mod tests {
     #[test]
     fn a_retry_does_not_end_the_hold_on_an_address() {
         let address = Value::parse("10.96.0.5").unwrap();
-        let mut second = reading(update(&[address]), NOW);
+        let mut second = replica_that_read(update(&[address]), NOW);
         second.add(Claim { at: EXPIRED, outcome: Outcome::Failing, ..update(&[address]) });
         ledger().with(|cache| {
             store(cache, 7, 30000);
@@ -445,15 +445,17 @@ mod tests {
     fn a_new_replica_does_not_mistake_a_finished_update_for_a_leak() {
         ledger().with(|cache| {
             store(cache, 9, 30000);
-            assert_eq!(reading(update(&[PORT]), EXPIRED).leaked(cache, EXPIRED), []);
+            assert_eq!(replica_that_read(update(&[PORT]), EXPIRED).leaked(cache, EXPIRED), []);
         });
     }
 
     #[test]
     fn a_leak_outlives_the_annotation_of_a_dead_replica() {
         let now = NOW + 5 * EPOCH;
-        let (mut second, mut third) =
-            (reading(Claim { outcome: Outcome::Conflicted, ..update(&[PORT]) }, now), Claims::new(3));
+        let (mut second, mut third) = (
+            replica_that_read(Claim { outcome: Outcome::Conflicted, ..update(&[PORT]) }, now),
+            Claims::new(3),
+        );
         ledger().with(|cache| {
             store(cache, 8, 30000);
             second.expire(cache, now);
@@ -467,7 +469,7 @@ mod tests {
 
     /// Outside the pools, each retry of a denied update claims a new port, and that claim is kept for ten minutes.
     #[test]
-    fn thousands_of_denied_updates_are_not_leaks_and_hide_no_leak_of_another_service() {
+    fn leaked_ignores_thousands_of_denied_updates_but_reports_the_leak_of_another_service() {
         let mut claims = Claims::new(1);
         let service = ServiceKey::new("shop", "api");
         claims.add(Claim { service, base: Some(3), outcome: Outcome::Conflicted, ..update(&[PORT]) });
@@ -487,7 +489,7 @@ mod tests {
     #[test]
     fn only_the_newest_conflict_over_the_same_values_is_kept() {
         let newest = Claim { at: NOW + 1, base: Some(8), ..update(&[PORT]) };
-        let mut second = reading(update(&[PORT]), NOW);
+        let mut second = replica_that_read(update(&[PORT]), NOW);
         second.add(newest.clone());
         ledger().with(|cache| {
             for version in 7..=9 {
@@ -515,7 +517,10 @@ mod tests {
     #[rstest]
     #[case::creates(None, Outcome::Unknown)]
     #[case::denied_updates(Some(3), Outcome::Conflicted)]
-    fn newer_claims_displace_no_address_of_an_update(#[case] base: Option<u64>, #[case] outcome: Outcome) {
+    fn a_full_annotation_keeps_the_addresses_claimed_by_updates(
+        #[case] base: Option<u64>,
+        #[case] outcome: Outcome,
+    ) {
         let (mut claims, now) = (Claims::new(1), NOW + 30_000);
         let addresses: Vec<Value> =
             (1..500).map(|host| Value::parse(&format!("fd00::{host}")).unwrap()).collect();

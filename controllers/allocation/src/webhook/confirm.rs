@@ -74,7 +74,7 @@ impl Confirmer {
     fn services_in(&self, pool: &str) -> Vec<ServiceKey> {
         self.ledger.with(|cache| {
             let is_in_pool = |value| cache.pool_state().pool_of(value) == Some(pool);
-            let holders = cache.services().filter(|(_, facts)| facts.values().any(is_in_pool));
+            let holders = cache.services().filter(|(_, cached)| cached.values().any(is_in_pool));
             holders.map(|(key, _)| key.clone()).take(MAX_READS).collect()
         })
     }
@@ -82,31 +82,32 @@ impl Confirmer {
     fn unbound_addresses_in(&self, pool: &str) -> Vec<String> {
         self.ledger.with(|cache| {
             let unbound = cache.unbound_addresses().map(|(address, _)| Value::Address(address));
-            let own = unbound.filter(|value| cache.pool_state().pool_of(*value) == Some(pool));
-            own.map(|value| value.to_string()).take(MAX_READS).collect()
+            let in_pool = unbound.filter(|value| cache.pool_state().pool_of(*value) == Some(pool));
+            in_pool.map(|value| value.to_string()).take(MAX_READS).collect()
         })
     }
 
     /// Returns whether the read succeeded.
     async fn read_service(&self, key: ServiceKey) -> bool {
-        let mark = self.ledger.with(|cache| cache.service_version(&key));
+        let version_before = self.ledger.with(|cache| cache.service_version(&key));
         let services = Api::<Stored<Service>>::namespaced(self.client.clone(), key.namespace());
         let Ok(found) = services.get_opt(key.name()).await else { return false };
         let now = Timestamp::now().as_second();
         self.ledger.with(|cache| match found {
             Some(Stored(service)) => cache.apply_service_response(&service, now),
-            None => cache.service_not_found(&key, &mark, now),
+            None => cache.service_not_found(&key, &version_before, now),
         });
         true
     }
 
     /// Returns whether the read succeeded.
     async fn read_address(&self, name: String) -> bool {
-        let mark = self.ledger.with(|cache| cache.record_version(RecordKind::Address, &name));
+        let version_before = self.ledger.with(|cache| cache.record_version(RecordKind::Address, &name));
         let found = Api::<Stored<IPAddress>>::all(self.client.clone()).get_opt(&name).await;
         if let Ok(None) = found {
             let now = Timestamp::now().as_second();
-            self.ledger.with(|cache| cache.record_not_found(RecordKind::Address, &name, &mark, now));
+            self.ledger
+                .with(|cache| cache.record_not_found(RecordKind::Address, &name, &version_before, now));
         }
         found.is_ok()
     }

@@ -101,7 +101,7 @@ impl Webhook {
     /// When the body is not a valid AdmissionReview with a request.
     pub fn answer(&self, stage: Stage, body: &[u8]) -> Result<Vec<u8>, Malformed> {
         let request = Request::read(stage, body)?;
-        let decision = match (self.recall(&request), &request.subject) {
+        let decision = match (self.cached_decision(&request), &request.subject) {
             (Some(decision), _) => decision,
             (None, _) if !self.ledger.with(|cache| cache.is_complete()) => Decision::default(),
             (None, Subject::Change(change)) if !self.is_trivial(stage, change) => {
@@ -146,7 +146,7 @@ impl Webhook {
     }
 
     /// The earlier decision, if the API server has repeated this request. A repeated request must not claim more values.
-    fn recall(&self, request: &Request) -> Option<Decision> {
+    fn cached_decision(&self, request: &Request) -> Option<Decision> {
         let mut responses = self.responses.lock();
         responses.forget(Timestamp::now().as_second());
         responses

@@ -85,7 +85,7 @@ impl Replica {
     pub async fn review(&self, stage: Stage, body: &[u8], timeout: Duration) -> Result<Vec<u8>, ReviewError> {
         let request = Request::read(stage, body)?;
         let deadline = request.arrived + timeout * 7 / 10;
-        let decision = match (self.webhook.recall(&request), &request.subject) {
+        let decision = match (self.webhook.cached_decision(&request), &request.subject) {
             (Some(decision), _) => decision,
             (None, Subject::Change(change)) => self.decide_unless_stale(stage, change, deadline).await?,
             (None, Subject::Undecodable { key, error }) => {
@@ -106,7 +106,7 @@ impl Replica {
 
     /// A kind whose cache is stale and could make this rejection wrong. A kind that defines no rules matters only if the rejection is for
     /// a full pool that the API server has not confirmed.
-    fn stale_kind_behind(&self, rejection: &Decision) -> Option<&'static str> {
+    fn stale_kind_affecting(&self, rejection: &Decision) -> Option<&'static str> {
         let matters = |kind: &&str| rejection.is_unconfirmed || KINDS_WITH_RULES.contains(kind);
         self.webhook.ledger.with(|cache| cache.stale_kinds().find(matters))
     }
@@ -129,12 +129,12 @@ impl Replica {
             }
             return Ok(decision);
         }
-        if self.stale_kind_behind(&decision).is_none() {
+        if self.stale_kind_affecting(&decision).is_none() {
             return Ok(decision);
         }
         // After a restart of the API server, the watches resume within a moment.
         let wait_until = call_deadline(deadline);
-        while let Some(kind) = self.stale_kind_behind(&decision) {
+        while let Some(kind) = self.stale_kind_affecting(&decision) {
             if timeout_at(wait_until, sleep(RETRY)).await.is_err() {
                 let error = ReviewError::Stale(kind);
                 tracing::warn!(namespace = change.key.namespace(), service = change.key.name(), "{error}");
@@ -219,12 +219,14 @@ impl Replica {
         if !dns_label(key.name()).is_empty() {
             return Ok(None);
         }
-        let mark = ledger.with(|cache| cache.service_version(key));
+        let version_before = ledger.with(|cache| cache.service_version(key));
         let Some(stored) = self.read(key, job.deadline).await else { return Ok(None) };
         match (job.change.base(), stored) {
             (None, None) => {
                 // The values of a deleted Service are released for its successor.
-                ledger.with(|cache| cache.service_not_found(key, &mark, Timestamp::now().as_second()));
+                ledger.with(|cache| {
+                    cache.service_not_found(key, &version_before, Timestamp::now().as_second())
+                });
                 Ok(None)
             }
             (None, Some(existing)) => self.decide_duplicate(job, &existing).await.map(Some),

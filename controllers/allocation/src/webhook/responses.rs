@@ -14,7 +14,7 @@ const MAX_RESPONSES: usize = 16_384;
 #[derive(Debug, Default)]
 pub(super) struct RecentResponses {
     by_request: HashMap<(String, u64), (Verdict, Seconds)>,
-    until: BTreeSet<(Seconds, String, u64)>,
+    by_expiry: BTreeSet<(Seconds, String, u64)>,
 }
 
 impl RecentResponses {
@@ -25,19 +25,19 @@ impl RecentResponses {
 
     pub(super) fn remember(&mut self, uid: String, fingerprint: u64, verdict: Verdict, until: Seconds) {
         if self.by_request.len() >= MAX_RESPONSES
-            && let Some((_, uid, fingerprint)) = self.until.pop_first()
+            && let Some((_, uid, fingerprint)) = self.by_expiry.pop_first()
         {
             self.by_request.remove(&(uid, fingerprint));
         }
-        self.until.insert((until, uid.clone(), fingerprint));
+        self.by_expiry.insert((until, uid.clone(), fingerprint));
         self.by_request.insert((uid, fingerprint), (verdict, until));
     }
 
     /// Drops the responses that have expired.
     pub(super) fn forget(&mut self, now: Seconds) {
-        while let Some((until, _, _)) = self.until.first()
+        while let Some((until, _, _)) = self.by_expiry.first()
             && *until <= now
-            && let Some((_, uid, fingerprint)) = self.until.pop_first()
+            && let Some((_, uid, fingerprint)) = self.by_expiry.pop_first()
         {
             self.by_request.remove(&(uid, fingerprint));
         }
@@ -57,7 +57,7 @@ mod tests {
         assert_eq!(responses.find("a", 1), Some(Verdict::Refuse("no".into())));
         responses.forget(10);
         assert_eq!(responses.find("a", 1), None);
-        assert!(responses.until.is_empty());
+        assert!(responses.by_expiry.is_empty());
     }
 
     #[test]
@@ -66,7 +66,7 @@ mod tests {
         for i in 0..=MAX_RESPONSES {
             responses.remember(i.to_string(), 0, Verdict::LeaveAlone, i64::try_from(i).unwrap());
         }
-        assert_eq!((responses.by_request.len(), responses.until.len()), (MAX_RESPONSES, MAX_RESPONSES));
+        assert_eq!((responses.by_request.len(), responses.by_expiry.len()), (MAX_RESPONSES, MAX_RESPONSES));
         assert_eq!(responses.find("0", 0), None);
     }
 }

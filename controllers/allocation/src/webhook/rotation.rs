@@ -22,7 +22,7 @@ use super::tls::{self, Certificate, TlsError};
 /// How often the `caBundle` fields of the webhook configurations are checked, in addition to being watched.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// The least time between two writes of the bundle.
-const PAUSE: Duration = Duration::from_millis(100);
+const MIN_WRITE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long API servers get to load a new bundle.
 const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 /// The pause before a failed request is retried.
@@ -182,7 +182,7 @@ impl Keeper {
                     Duration::ZERO
                 }
             };
-            sleep(PAUSE).await;
+            sleep(MIN_WRITE_INTERVAL).await;
             let _ = timeout(wait, tls::until_untrusted(client, configuration, &authority)).await;
         }
     }

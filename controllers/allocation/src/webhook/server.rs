@@ -35,11 +35,11 @@ const REMINDER_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Logs that a client distrusts the certificate. An API server reports that only in its own log.
 #[derive(Debug, Default)]
-struct Distrust(Mutex<Option<Instant>>);
+struct CertificateRejectionLog(Mutex<Option<Instant>>);
 
-impl Distrust {
+impl CertificateRejectionLog {
     fn note(&self, error: &io::Error, client: SocketAddr) {
-        let Some(alert) = distrusts(error) else { return };
+        let Some(alert) = certificate_rejection_alert(error) else { return };
         let mut last_logged = self.0.lock();
         if last_logged.is_none_or(|last_logged| last_logged.elapsed() >= REMINDER_INTERVAL) {
             *last_logged = Some(Instant::now());
@@ -54,7 +54,7 @@ impl Distrust {
 }
 
 /// Recognises the alert of a client that rejected the certificate.
-fn distrusts(error: &io::Error) -> Option<AlertDescription> {
+fn certificate_rejection_alert(error: &io::Error) -> Option<AlertDescription> {
     let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     let rustls::Error::AlertReceived(alert) = error else { return None };
     matches!(
@@ -82,8 +82,8 @@ pub async fn serve(
         .route("/validate", post(validate))
         .layer(DefaultBodyLimit::max(LARGEST_BODY))
         .with_state(replica);
-    let distrust = Distrust::default();
-    let on_error = Arc::new(move |error: &io::Error, client| distrust.note(error, client));
+    let rejection_log = CertificateRejectionLog::default();
+    let on_error = Arc::new(move |error: &io::Error, client| rejection_log.note(error, client));
     let options = Options { max_connections: CONNECTIONS, draining, on_error, ..Options::default() };
     server::serve(listener, move || Arc::clone(&certificate.borrow().config), router, options, shutdown)
         .await;

@@ -122,7 +122,7 @@ fn an_exclusive_pool_applies_to_every_spelling_of_an_address(#[case] address: &s
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_recently_released_port_is_avoided_unless_it_is_the_last() {
+async fn a_recently_released_port_is_avoided_unless_no_other_port_is_free() {
     let new = service("shop", &json!({"type": "NodePort"}));
     for last in [31009; 100].into_iter().chain([31000]) {
         let webhook = webhook(Share::WHOLE, json!({"nodePorts": [{"firstPort": 31000, "lastPort": last}]}));
@@ -156,7 +156,7 @@ fn a_second_address_is_chosen_only_if_the_first_is_available(#[case] first: &str
 }
 
 #[test]
-fn the_flag_applies_while_the_default_range_is_terminating() {
+fn the_node_port_range_flag_applies_while_the_default_range_is_terminating() {
     let webhook = webhook(Share::WHOLE, json!({}));
     let metadata = json!({"name": "kubernetes", "deletionTimestamp": "2026-01-01T00:00:00Z"});
     let range = json!({"metadata": metadata, "spec": {"firstPort": 20000, "lastPort": 60000}});
@@ -182,7 +182,10 @@ fn an_address_in_no_range_gets_a_warning_that_lists_the_ranges() {
 #[case::external("shop", json!({"type": "ExternalName", "externalName": "example.com"}))]
 #[case::requested("shop", json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}))]
 #[case::invalid_address("shop", json!({"clusterIP": "x", "clusterIPs": ["x"]}))]
-fn everything_else_is_left_alone(#[case] namespace: &str, #[case] spec: Value) {
+fn a_service_that_needs_no_value_from_a_pool_is_admitted_unchanged(
+    #[case] namespace: &str,
+    #[case] spec: Value,
+) {
     let webhook = webhook(Share::WHOLE, json!({}));
     let new = service(namespace, &spec);
     for stage in [Stage::Mutate, Stage::Validate] {
@@ -382,7 +385,7 @@ fn an_update_gets_the_values_that_it_newly_needs() {
 }
 
 #[test]
-fn a_member_that_was_stored_before_dual_stack_gets_a_port_of_its_pool() {
+fn a_service_stored_without_ip_families_gets_a_node_port_from_its_pool() {
     let webhook = webhook(Share::WHOLE, json!({}));
     let old = service("shop", &json!({"clusterIP": "10.96.0.130"}));
     let new = service("shop", &json!({"clusterIP": "10.96.0.130", "type": "NodePort"}));
@@ -418,7 +421,7 @@ fn a_value_that_is_stored_meanwhile_is_not_chosen() {
 #[case("", "the body is not a valid AdmissionReview")]
 #[case(r#"{"apiVersion": "admission.k8s.io/v1beta1", "request": {}}"#, "admissionReviewVersions")]
 #[case(r#"{"apiVersion": "admission.k8s.io/v1"}"#, "has no request")]
-fn what_is_no_question_has_no_answer(#[case] body: &str, #[case] text: &str) {
+fn a_malformed_admission_review_returns_an_error(#[case] body: &str, #[case] text: &str) {
     let webhook = webhook(Share::WHOLE, json!({}));
     let error = webhook.answer(Stage::Mutate, body.as_bytes()).unwrap_err().to_string();
     assert!(error.contains(text), "{error}");
@@ -458,13 +461,13 @@ async fn the_cache_syncs_without_the_crds() {
     let settings = Settings { node_ports: "30000-32767".parse().unwrap(), share: Share::WHOLE };
     let webhook = Webhook::new(&settings, WebhookMetrics::register(&mut Registry::default()));
     let shutdown = tokio_util::sync::CancellationToken::new();
-    let wanted = WatchOptions { pools: true };
+    let options = WatchOptions { pools: true };
     let (client, metrics) = (server_without_crds(), WatchMetrics::default());
-    let (fed, work) =
-        watch_cluster(&client, webhook.ledger(), wanted, metrics, Arc::default(), shutdown.clone());
+    let (progress, work) =
+        watch_cluster(&client, webhook.ledger(), options, metrics, Arc::default(), shutdown.clone());
     assert!(!webhook.ledger.with(|cache| cache.is_complete()));
     let work = tokio::spawn(work);
-    fed.complete.cancelled().await;
+    progress.complete.cancelled().await;
     let new = service("shop", &json!({}));
     assert_eq!(
         respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)),
@@ -487,7 +490,7 @@ fn requests_are_admitted_unchanged_until_the_cache_is_synced() {
 
 /// Another replica may have seen a Service that was deleted before this replica started, and that was newer than all listed Services.
 #[tokio::test]
-async fn a_new_replica_claims_at_the_version_of_its_lists() {
+async fn a_new_replica_takes_its_seen_versions_from_its_lists() {
     let server = tower::service_fn(|request: http::Request<kube::client::Body>| async move {
         if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
             std::future::pending::<()>().await;
@@ -505,7 +508,7 @@ async fn a_new_replica_claims_at_the_version_of_its_lists() {
 }
 
 /// A request to the mutating stage that has time to wait.
-fn patient_job(new: &Value, old: Option<&Value>) -> Job {
+fn job_with_distant_deadline(new: &Value, old: Option<&Value>) -> Job {
     let request =
         Request::read(Stage::Mutate, admission_review("1", new, old).to_string().as_bytes()).unwrap();
     let Subject::Change(change) = request.subject else { panic!("the review contains a Service") };
@@ -517,7 +520,7 @@ fn update_after(namespace: &str, earlier: &[(u16, i64)]) -> attempt::Attempt {
     let webhook = webhook(Share::WHOLE, json!({"exclusive": true}));
     let old = service(namespace, &json!({"clusterIP": "10.96.1.1"}));
     let new = service(namespace, &json!({"clusterIP": "10.96.1.1", "type": "NodePort"}));
-    let job = patient_job(&new, Some(&old));
+    let job = job_with_distant_deadline(&new, Some(&old));
     let mut claims = Claims::new(1);
     for (port, age) in earlier {
         let at = Timestamp::now().as_millisecond() - age;
@@ -551,7 +554,7 @@ fn outside_the_pools_concurrent_updates_neither_wait_nor_share_a_port() {
 #[test]
 fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
     let webhook = webhook(Share::WHOLE, json!({}));
-    let job = patient_job(&service("shop", &json!({"type": "NodePort"})), None);
+    let job = job_with_distant_deadline(&service("shop", &json!({"type": "NodePort"})), None);
     let late = Job { deadline: job.arrived, ..job.clone() };
     let now = Timestamp::now().as_millisecond();
     let leak = Claim::parse(&format!("{} 1 1 shop/deleted 31000 base=1 conflicted", now - 300_000)).unwrap();
@@ -578,7 +581,7 @@ fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
 }
 
 #[test]
-fn create_warns_which_of_several_ports_got_a_reserved_node_port() {
+fn mutate_warns_about_the_port_that_got_a_reserved_node_port_if_there_are_several() {
     let reservations = json!([{"nodePort": 31003, "namespace": "shop", "name": "web"}]);
     let ports = json!([{"name": "admin", "port": 8443}, {"name": "https", "port": 443}]);
     let webhook = webhook(Share::WHOLE, json!({"reservations": reservations}));

@@ -179,7 +179,7 @@ pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usi
     if let Some(mut configuration) = api.get_opt(name).await? {
         found += 1;
         let bundles = configuration.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle);
-        if add(bundles, authority) {
+        if add_ca_to_bundles(bundles, authority) {
             api.replace(name, &PostParams::default(), &configuration).await?;
         }
     }
@@ -187,7 +187,7 @@ pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usi
     if let Some(mut configuration) = api.get_opt(name).await? {
         found += 1;
         let bundles = configuration.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle);
-        if add(bundles, authority) {
+        if add_ca_to_bundles(bundles, authority) {
             api.replace(name, &PostParams::default(), &configuration).await?;
         }
     }
@@ -198,10 +198,16 @@ pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usi
 /// configurations cannot be watched, so callers also [`publish`] periodically.
 pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
     let mutating = until(client, name, |mut seen: MutatingWebhookConfiguration| {
-        add(seen.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle), authority)
+        add_ca_to_bundles(
+            seen.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle),
+            authority,
+        )
     });
     let validating = until(client, name, |mut seen: ValidatingWebhookConfiguration| {
-        add(seen.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle), authority)
+        add_ca_to_bundles(
+            seen.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle),
+            authority,
+        )
     });
     tokio::select! {
         () = mutating => {}
@@ -210,7 +216,7 @@ pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
 }
 
 /// Adds the CA to each bundle. Returns whether any changed.
-fn add<'a>(bundles: impl Iterator<Item = &'a mut Option<ByteString>>, authority: &str) -> bool {
+fn add_ca_to_bundles<'a>(bundles: impl Iterator<Item = &'a mut Option<ByteString>>, authority: &str) -> bool {
     let mut changed = false;
     for bundle in bundles {
         let known = bundle.as_ref().map_or(&[][..], |bytes| &bytes.0);
@@ -350,7 +356,7 @@ mod tests {
         }
 
         /// How many CAs each webhook trusts.
-        fn trusted(&self) -> Vec<usize> {
+        fn trusted_ca_counts(&self) -> Vec<usize> {
             let stored = self.stored.lock();
             let hooks = stored.values().flat_map(|object| object["webhooks"].as_array().unwrap().clone());
             hooks
@@ -363,31 +369,31 @@ mod tests {
         }
     }
 
-    const BOTH: [&str; 2] = ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"];
+    const BOTH_KINDS: [&str; 2] = ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"];
 
     #[tokio::test]
     async fn publish_keeps_the_cas_of_all_replicas_in_both_configurations() {
-        let (server, name) = (Configurations::with(&BOTH), "service-control-plane");
+        let (server, name) = (Configurations::with(&BOTH_KINDS), "service-control-plane");
         let client = server.client();
         let pem = |i: usize| format!("{BEGIN}\n{i}\n{END}\n");
         assert_eq!(publish(&client, name, &pem(1)).await.unwrap(), 2);
-        assert_eq!((server.writes(), server.trusted()), (2, vec![1; 4]));
+        assert_eq!((server.writes(), server.trusted_ca_counts()), (2, vec![1; 4]));
         assert_eq!(publish(&client, name, &pem(1)).await.unwrap(), 2);
         assert_eq!(server.writes(), 2, "an unchanged bundle is not written again");
         publish(&client, name, &pem(2)).await.unwrap();
-        assert_eq!((server.writes(), server.trusted()), (4, vec![2; 4]), "the other CA stays");
+        assert_eq!((server.writes(), server.trusted_ca_counts()), (4, vec![2; 4]), "the other CA stays");
         // An administrator applied the manifest again, without any CA.
-        let applied = Configurations::with(&BOTH);
+        let applied = Configurations::with(&BOTH_KINDS);
         *server.stored.lock() = applied.stored.lock().clone();
         publish(&client, name, &pem(1)).await.unwrap();
-        assert_eq!(server.trusted(), [1; 4]);
+        assert_eq!(server.trusted_ca_counts(), [1; 4]);
     }
 
     #[tokio::test]
     async fn publish_skips_a_missing_configuration() {
         let server = Configurations::with(&[]);
         assert_eq!(publish(&server.client(), "service-control-plane", "x").await.unwrap(), 0);
-        let server = Configurations::with(&BOTH[..1]);
+        let server = Configurations::with(&BOTH_KINDS[..1]);
         assert_eq!(publish(&server.client(), "service-control-plane", "x").await.unwrap(), 1);
         assert_eq!(server.writes(), 1);
     }

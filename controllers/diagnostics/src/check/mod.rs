@@ -270,20 +270,20 @@ impl CheckReport {
     /// Adds the findings for ranges and pools, and for health checks that are defined in files. The findings for other health checks are
     /// reported on their Service.
     fn add_pools_and_slices(&mut self, lookup: &Lookup<'_>, snapshot: &Snapshot, scope: &Scope) {
-        let is_whole = scope.namespace.is_none() && !scope.only_changed;
+        let is_cluster_wide = scope.namespace.is_none() && !scope.only_changed;
         for (id, findings) in lookup.balancers.of_pools().filter(|_| scope.selector.is_none()) {
-            if is_whole || snapshot.related.is_from_file(id) {
+            if is_cluster_wide || snapshot.related.is_from_file(id) {
                 self.add(snapshot, scope, id, findings);
             }
         }
         for (id, finding) in service_pools::check(lookup).into_iter().chain(overlaps::check(snapshot)) {
-            if scope.selector.is_none() && (is_whole || snapshot.related.is_from_file(&id)) {
+            if scope.selector.is_none() && (is_cluster_wide || snapshot.related.is_from_file(&id)) {
                 self.add(snapshot, scope, &id, vec![finding]);
             }
         }
         // Manifests may fill a pool exactly, and a Service that does not fit is reported as rejected.
         let has_stored_services = snapshot.services.values().any(|service| service.metadata.uid.is_some());
-        if is_whole && scope.selector.is_none() && has_stored_services {
+        if is_cluster_wide && scope.selector.is_none() && has_stored_services {
             for usage in &lookup.capacity().usage {
                 let id = ObjectId::new(usage.kind, "", &usage.name);
                 self.add(snapshot, scope, &id, usage.finding().into_iter().collect());
@@ -325,11 +325,12 @@ impl CheckReport {
                 continue;
             }
             let mut of_manifest = snapshot.related.findings.get(id).into_iter().flatten();
-            let exact = of_manifest.find(|(candidate, _)| *candidate == finding).and_then(|(_, line)| *line);
+            let exact_line =
+                of_manifest.find(|(candidate, _)| *candidate == finding).and_then(|(_, line)| *line);
             let field = Code::named(finding.reason).and_then(Code::field);
             let line = location.map(|location| {
                 let of_field = location.fields.iter().find(|(name, _)| Some(*name) == field);
-                exact.or(of_field.map(|(_, line)| *line)).unwrap_or(location.line)
+                exact_line.or(of_field.map(|(_, line)| *line)).unwrap_or(location.line)
             });
             self.findings.push(Diagnostic {
                 severity: finding.severity,

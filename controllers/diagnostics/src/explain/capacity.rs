@@ -158,14 +158,14 @@ impl Capacity {
             .collect();
         // Ports with the same number share one node port.
         let with_node_port = ports(spec_of(service)).iter().filter(|port| port.node_port.unwrap_or(0) != 0);
-        let mut served: BTreeSet<i32> = with_node_port.map(|port| port.port).collect();
+        let mut ports_with_node_port: BTreeSet<i32> = with_node_port.map(|port| port.port).collect();
 
         for value in missing {
             let chosen = match value {
                 MissingValue::ClusterIp(family) => {
                     chooser.choose_address(&self.allocations.addresses, family).ok().map(Value::Address)
                 }
-                MissingValue::NodePort(port) if !served.insert(port.port) => continue,
+                MissingValue::NodePort(port) if !ports_with_node_port.insert(port.port) => continue,
                 MissingValue::NodePort(port) => chooser
                     .choose_port_for(Some(port), &self.allocations.ports, &node_ports)
                     .ok()
@@ -265,14 +265,14 @@ impl Range<'_> {
 
     fn usage(&self, all: &[Self]) -> Usage {
         let (title, noun, size, free) = (self.title(), self.values.noun(), self.size(), self.free());
-        let open =
+        let with_free_values =
             all.iter().filter(|other| other.values == self.values && other.is_automatic && other.free() > 0);
-        let has_alternative = open.clone().next().is_some();
+        let has_alternative = with_free_values.clone().next().is_some();
         let message = if free > 0 {
             format!("{title} has {free} of {size} {noun} free.")
         } else {
             let effect = if has_alternative {
-                format!("New Services get theirs from {}", listed(open.map(Self::title)))
+                format!("New Services get theirs from {}", listed(with_free_values.map(Self::title)))
             } else {
                 "No other range has any to allocate, so new Services get none".to_owned()
             };

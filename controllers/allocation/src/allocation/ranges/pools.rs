@@ -88,8 +88,8 @@ fn ready(cache: &LedgerCache, name: &str, usage: &Usage) -> WantedCondition {
         _ if !faults.is_empty() => ("Faulty", faults.join("; ")),
         Some((Kind::V4 | Kind::V6, _)) if !cache.knows_addresses() => ("AddressesUnsupported",
             "spec.addresses is ignored: it needs the ServiceCIDR API of Kubernetes 1.33 or later; node ports are unaffected".to_owned()),
-        Some((kind, _)) => ("OutsideOfRanges", format!("none of the pool's {} can be allocated automatically{}", kind.noun(), outside(cache, name))),
-        None => ("InUse", format!("the pool is in use{}", outside(cache, name))),
+        Some((kind, _)) => ("OutsideOfRanges", format!("none of the pool's {} can be allocated automatically{}", kind.noun(), outside_ranges_suffix(cache, name))),
+        None => ("InUse", format!("the pool is in use{}", outside_ranges_suffix(cache, name))),
     };
     WantedCondition { kind: "Ready", is_true: is_ready, reason: reason.to_owned(), message }
 }
@@ -103,11 +103,11 @@ fn compliant(cache: &LedgerCache, name: &str) -> WantedCondition {
 }
 
 /// The end of the Ready message, which names the parts of a pool that are outside all ranges.
-fn outside(cache: &LedgerCache, name: &str) -> String {
+fn outside_ranges_suffix(cache: &LedgerCache, name: &str) -> String {
     let all = cache.pool_state().outside(cache.allocations());
-    let own: Vec<String> =
+    let of_this_pool: Vec<String> =
         all.into_iter().filter(|fault| fault.pool == name).map(|fault| fault.text).collect();
-    if own.is_empty() { String::new() } else { format!("; {}", few(own.into_iter())) }
+    if of_this_pool.is_empty() { String::new() } else { format!("; {}", few(of_this_pool.into_iter())) }
 }
 
 /// The merge patch that replaces a status, and so removes the fields that the new status omits.
@@ -154,11 +154,12 @@ struct Filling {
 fn filling(usage: &Usage, before: Level) -> Filling {
     let levels = usage.iter().filter(|(_, values)| values.total_size() > 0).map(|(kind, values)| {
         let (used, withheld) = (values.total_used(), values.withheld);
-        let others = if withheld.count() == 0 { String::new() } else { format!(", with {withheld}") };
+        let withheld_suffix =
+            if withheld.count() == 0 { String::new() } else { format!(", with {withheld}") };
         Filling {
             level: before.next(used + withheld.count(), values.total_free()),
             kind: Some(*kind),
-            text: format!("{used} of {} {} are used{others}", values.total_size(), kind.noun()),
+            text: format!("{used} of {} {} are used{withheld_suffix}", values.total_size(), kind.noun()),
         }
     });
     levels.max_by_key(|filling| filling.level).unwrap_or_default()

@@ -44,14 +44,14 @@ pub(crate) struct AllocationController {
 
 impl Reconciler for AllocationController {
     fn enqueue_all(&self) {
-        self.enqueue_unsettled(Event::Start);
+        self.enqueue_services_needing_work(Event::Start);
     }
 
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
         match Subject::of(attempt) {
             Subject::One(key) => self.reconcile_service(attempt, &key).await,
             Subject::Everything(event) => {
-                self.enqueue_unsettled(event);
+                self.enqueue_services_needing_work(event);
                 Ok(None)
             }
         }
@@ -173,7 +173,7 @@ impl AllocationController {
     }
 
     /// Enqueues the Services that need a write, have a problem or wait for a record.
-    fn enqueue_unsettled(&self, event: Event) {
+    fn enqueue_services_needing_work(&self, event: Event) {
         self.queues.enqueue_services(Controller::Allocation, &self.ledger, event, |cache, key| {
             let plan = plan::decide(cache, key, &[], now(), &mut rand::rng());
             plan.has_writes() || retry_after(&plan).is_some()

@@ -35,7 +35,7 @@ impl Rejections {
     /// Records a rejection, and returns the pause before the next attempt. `suspects` are the values that may have caused it. The
     /// suspects that the server's message names are avoided from now on. If the message names no suspect, all suspects are avoided.
     pub(super) fn record(&mut self, suspects: &[Value], message: &str) -> Duration {
-        let named: Vec<Value> = suspects.iter().copied().filter(|value| names(message, *value)).collect();
+        let named: Vec<Value> = suspects.iter().copied().filter(|value| mentions(message, *value)).collect();
         let names_a_new_value = named.iter().any(|value| !self.values.contains(value));
         self.avoid(if named.is_empty() { suspects } else { &named });
 
@@ -56,7 +56,7 @@ impl Rejections {
 }
 
 /// Whether the message has the value as a whole word, so that `10.96.0.51` does not name `10.96.0.5`.
-fn names(message: &str, value: Value) -> bool {
+fn mentions(message: &str, value: Value) -> bool {
     const SEPARATORS_IN_ADDRESSES: [char; 2] = ['.', ':'];
     let value = value.to_string();
     message

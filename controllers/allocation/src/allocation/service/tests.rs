@@ -150,7 +150,7 @@ fn decide_repairs_a_deleted_record_without_calling_it_an_allocation() {
 }
 
 #[test]
-fn decide_checks_a_requested_record_whose_create_got_no_response() {
+fn decide_reclaims_a_requested_record_if_its_create_got_no_response() {
     with_cache(|cache| {
         cache.set_service(&service("web", "a", &with_values()), 0);
         for desired in plan(cache, "web").creates {
@@ -242,7 +242,7 @@ fn remove_record_cools_down_only_a_node_port_that_a_service_had(
 #[case::the_address("failed to allocate IP 10.96.0.5.", &["10.96.0.5"])]
 #[case::another_address("10.96.0.51 is reserved", &["10.96.0.5", "30011"])]
 #[case::no_value("denied", &["10.96.0.5", "30011"])]
-fn record_avoids_the_values_that_a_rejection_names_or_else_all(
+fn record_avoids_the_values_in_the_message_or_all_values_if_it_has_none(
     #[case] message: &str,
     #[case] expected: &[&str],
 ) {

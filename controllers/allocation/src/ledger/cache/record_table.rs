@@ -66,10 +66,10 @@ impl RecordTable {
         let found = self.by_name.find_entry(hash, is_named(kind, name)).ok()?;
         let (record, _) = found.remove();
         if let Some(parent) = &record.parent
-            && let Some(own) = self.by_parent.get_mut(parent)
+            && let Some(parent_records) = self.by_parent.get_mut(parent)
         {
-            own.retain(|other| !Arc::ptr_eq(other, &record));
-            if own.is_empty() {
+            parent_records.retain(|other| !Arc::ptr_eq(other, &record));
+            if parent_records.is_empty() {
                 self.by_parent.remove(parent);
             }
         }

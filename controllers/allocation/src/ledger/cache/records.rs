@@ -32,7 +32,7 @@ pub(super) struct Records {
     ///
     /// The watch of Services shows whether a Service ever had such a port, so deleting the NodePort starts no cool-down. An older
     /// NodePort is different: its Service may have been deleted before the watch began.
-    watched_ports: HashSet<Box<str>>,
+    ports_added_after_sync: HashSet<Box<str>>,
 }
 
 impl Records {
@@ -146,7 +146,7 @@ impl LedgerCache {
             self.changes.service(old_parent, &cause);
         }
         if old.is_none() && record.kind == RecordKind::Port && record.managed && self.is_complete() {
-            self.records.watched_ports.insert(record.name.clone());
+            self.records.ports_added_after_sync.insert(record.name.clone());
         }
         self.track_value(&record, now);
         self.notify_services_of(&record, &cause);
@@ -169,7 +169,9 @@ impl LedgerCache {
     ) {
         let awaits_relist = self.records.awaits_relist(kind, name);
         let is_older = |cached: &Record| {
-            awaits_relist || (!cached.is_assumed() && version.is_none_or(|gone| cached.version <= gone))
+            awaits_relist
+                || (!cached.is_assumed()
+                    && version.is_none_or(|deleted_version| cached.version <= deleted_version))
         };
         if self.record(kind, name).is_some_and(is_older) {
             self.remove_record(kind, name, now);
@@ -220,7 +222,7 @@ impl LedgerCache {
     fn untrack_value(&mut self, record: &Record, now: Seconds) {
         if record.kind == RecordKind::Port {
             self.records.manual_ports.remove(&record.name);
-            if self.records.watched_ports.remove(&record.name) {
+            if self.records.ports_added_after_sync.remove(&record.name) {
                 return self.live.remove_port_without_cool_down(&record.name);
             }
             return self.live.remove_port(&record.name, now);

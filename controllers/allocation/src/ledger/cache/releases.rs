@@ -60,7 +60,7 @@ pub(crate) struct Releases {
 }
 
 /// Before a map grows, removes the entries that are older than [`MAX_LEAK_DURATION`].
-fn make_room<K: Eq + Hash, V>(map: &mut HashMap<K, V>, time: impl Fn(&V) -> Instant) {
+fn prune_before_growing<K: Eq + Hash, V>(map: &mut HashMap<K, V>, time: impl Fn(&V) -> Instant) {
     if map.len() == map.capacity() {
         map.retain(|_, entry| time(entry).elapsed() < MAX_LEAK_DURATION);
         map.reserve(map.len());
@@ -94,20 +94,20 @@ impl Releases {
     pub(crate) fn mark_used(&mut self, values: impl IntoIterator<Item = Value>) {
         let now = Instant::now();
         for value in values {
-            make_room(&mut self.last_used, |at| *at);
+            prune_before_growing(&mut self.last_used, |at| *at);
             self.last_used.insert(value, now);
         }
     }
 
     /// Records that a Service no longer has this resource version.
     pub(super) fn supersede(&mut self, version: u64) {
-        make_room(&mut self.superseded, |at| *at);
+        prune_before_growing(&mut self.superseded, |at| *at);
         self.superseded.insert(version, Instant::now());
     }
 
     /// Records that the write after this version changed the values of the Service, or deleted it.
     pub(super) fn change_values(&mut self, service: &ServiceKey, version: u64) {
-        make_room(&mut self.changed, |(_, at)| *at);
+        prune_before_growing(&mut self.changed, |(_, at)| *at);
         self.changed.insert(service.clone(), (version, Instant::now()));
     }
 
@@ -146,7 +146,7 @@ impl Releases {
             while self.ports.pop_front_if(|(_, at)| now - *at >= SLOW_RELEASE).is_some() {}
             self.ports.push_back((value, now));
         }
-        make_room(&mut self.recent, |(_, at)| *at);
+        prune_before_growing(&mut self.recent, |(_, at)| *at);
         let (versions, at) = self.recent.entry(value).or_insert((ResourceVersions::default(), now));
         *at = now;
         versions

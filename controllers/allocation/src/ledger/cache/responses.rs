@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deletion_of_an_earlier_record_keeps_an_assumed_one() {
+    fn record_deleted_keeps_an_assumed_record_of_the_same_name() {
         ledger().with(|cache| {
             cache.set_record(record("", 0), NOW);
             cache.record_deleted(RecordKind::Address, "10.96.0.5", Some(6), NOW);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_replaces_newer_objects() {
+    fn a_relist_replaces_cached_objects_even_with_older_versions() {
         ledger().with(|cache| {
             cache.set_service(&service(50), NOW);
             cache.set_record(record("e", 50), NOW);

@@ -33,7 +33,7 @@ pub(super) struct Services {
     /// The pending Service that was enqueued last. Pending Services are enqueued in turn, starting after this key.
     last_enqueued: Option<ServiceKey>,
     /// Whether the values that Services get and release are logged.
-    are_logged: bool,
+    logs_values: bool,
 }
 
 pub(super) fn key_of(service: &Service) -> ServiceKey {
@@ -78,7 +78,7 @@ impl LedgerCache {
 
     /// Logs the values that Services get and release from now on.
     pub(crate) const fn start_logging_values(&mut self) {
-        self.services.are_logged = true;
+        self.services.logs_values = true;
     }
 
     /// Records that a list of Services begins.
@@ -123,8 +123,9 @@ impl LedgerCache {
         now: Seconds,
     ) {
         let awaits_relist = self.services.awaiting_relist.contains(key);
-        let is_older =
-            |cached: &CachedService| awaits_relist || version.is_none_or(|gone| cached.version <= gone);
+        let is_older = |cached: &CachedService| {
+            awaits_relist || version.is_none_or(|deleted_version| cached.version <= deleted_version)
+        };
         if self.service(key).is_some_and(is_older) {
             self.remove_service(key, now);
         }
@@ -159,7 +160,7 @@ impl LedgerCache {
         let is_filled_in = self.mode == Mode::Allocate
             && old.and_then(CachedService::pending).is_some()
             && new.is_some_and(|new| new.pending().is_none());
-        if self.services.are_logged && !is_filled_in {
+        if self.services.logs_values && !is_filled_in {
             log::changed_values(&self.live.pools, key, old, new);
         }
         let is_kept = |value| new.is_some_and(|new| new.has_value(value));

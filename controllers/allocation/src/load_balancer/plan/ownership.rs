@@ -10,14 +10,15 @@ use service_allocators::pools::Seconds;
 
 /// For how long another controller that overwrote the status (a *rival*) is still reported after its last write.
 const RIVAL_REPORT_PERIOD: Seconds = 300;
-/// After this many overwrites, this controller restores its addresses only once the other controller has been quiet for [`TRUCE`].
-const OVERWRITES_BEFORE_TRUCE: u32 = 3;
-const TRUCE: Seconds = 60;
+/// After this many overwrites, this controller restores its addresses only once the other controller has been quiet for
+/// [`BACKOFF_PERIOD`].
+const OVERWRITES_BEFORE_BACKOFF: u32 = 3;
+const BACKOFF_PERIOD: Seconds = 60;
 /// The most times that a Service gets other addresses because of an address conflict. A faulty host may claim every address.
 const MAX_REPLACEMENTS: u32 = 5;
 /// For how long a newly chosen address can be replaced. After that, the address may be in DNS, or it may work without the announcers, as
 /// with BGP.
-const TRIAL_PERIOD: Seconds = 300;
+const REPLACEABLE_PERIOD: Seconds = 300;
 const ADDRESS_CONFLICT: &str = "AddressConflict";
 
 /// What is remembered of a Service beyond its stored state.
@@ -31,7 +32,7 @@ pub(crate) struct Ownership {
     pub(crate) rival: Option<Rival>,
     /// The time until which no client is assumed to depend on the addresses. It is set only if this process chose all of the addresses,
     /// and only while there is no sign that any of them has worked.
-    untried_until: Option<Seconds>,
+    replaceable_until: Option<Seconds>,
     replacements: u32,
 }
 
@@ -45,13 +46,14 @@ pub(crate) struct Rival {
 
 impl Rival {
     /// When the rival stops being reported.
-    pub(crate) const fn forgotten_at(&self) -> Seconds {
+    pub(crate) const fn reported_until(&self) -> Seconds {
         self.last + RIVAL_REPORT_PERIOD
     }
 
     /// If the rival keeps overwriting the status, the time until which this controller leaves the addresses as the rival wrote them.
-    pub(crate) fn truce_until(&self, now: Seconds) -> Option<Seconds> {
-        Some(self.last + TRUCE).filter(|end| self.overwrites >= OVERWRITES_BEFORE_TRUCE && now < *end)
+    pub(crate) fn backoff_until(&self, now: Seconds) -> Option<Seconds> {
+        Some(self.last + BACKOFF_PERIOD)
+            .filter(|end| self.overwrites >= OVERWRITES_BEFORE_BACKOFF && now < *end)
     }
 }
 
@@ -77,28 +79,28 @@ impl Ownership {
             self.pending.take().filter(|pending| *pending == virtual_addresses(new) && !lost_condition)
         {
             if stored != self.addresses {
-                self.replacements += u32::from(self.untried_until.is_some());
+                self.replacements += u32::from(self.replaceable_until.is_some());
                 if self.addresses.is_empty() && stored != virtual_addresses(old) {
-                    self.untried_until = Some(now + TRIAL_PERIOD);
+                    self.replaceable_until = Some(now + REPLACEABLE_PERIOD);
                 }
             }
             self.addresses = stored;
         } else if lost_condition || (ips(old).ne(ips(new)) && !self.addresses.is_empty()) {
-            let earlier = self.rival.take().filter(|rival| now < rival.forgotten_at());
+            let earlier = self.rival.take().filter(|rival| now < rival.reported_until());
             let overwrites = earlier.map_or(0, |rival| rival.overwrites).saturating_add(1);
             self.rival = Some(Rival { manager: manager.map(str::to_owned), overwrites, last: now });
         }
         if may_be_announced(new) {
-            self.untried_until = None;
+            self.replaceable_until = None;
         }
     }
 
     /// Whether another host answers for an address of the Service, and that address can still be replaced without harm.
     pub(crate) fn should_replace(&self, service: &Service, now: Seconds) -> bool {
         let has_conflict =
-            condition(service, ANNOUNCED_CONDITION).is_some_and(|own| own.reason == ADDRESS_CONFLICT);
+            condition(service, ANNOUNCED_CONDITION).is_some_and(|found| found.reason == ADDRESS_CONFLICT);
         has_conflict
-            && self.untried_until.is_some_and(|end| now < end)
+            && self.replaceable_until.is_some_and(|end| now < end)
             && self.replacements < MAX_REPLACEMENTS
     }
 
@@ -134,8 +136,8 @@ fn may_be_announced(service: &Service) -> bool {
     })
 }
 
-/// The field manager, other than `own`, that wrote the Service's load balancer status.
-pub(crate) fn other_manager(service: &Service, own: &str) -> Option<String> {
+/// The field manager, other than `our_manager`, that wrote the Service's load balancer status.
+pub(crate) fn other_manager(service: &Service, our_manager: &str) -> Option<String> {
     let entries = service.metadata.managed_fields.iter().flatten();
     let writers = entries.filter(|entry| {
         entry
@@ -143,7 +145,7 @@ pub(crate) fn other_manager(service: &Service, own: &str) -> Option<String> {
             .as_ref()
             .is_some_and(|fields| fields.0["f:status"]["f:loadBalancer"].get("f:ingress").is_some())
     });
-    writers.filter_map(|entry| entry.manager.clone()).find(|manager| manager != own)
+    writers.filter_map(|entry| entry.manager.clone()).find(|manager| manager != our_manager)
 }
 
 #[cfg(test)]

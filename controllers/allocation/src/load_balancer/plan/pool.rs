@@ -15,7 +15,7 @@ use super::service::ASSIGNED;
 use crate::allocation::{WantedCondition, level_in, with_condition};
 
 /// How many namespaces the status names.
-const USERS: usize = 5;
+const MAX_NAMED_USERS: usize = 5;
 
 /// The conditions of a pool whose status last recorded the level of usage `before`.
 pub(crate) fn conditions<'a>(
@@ -39,8 +39,10 @@ pub(crate) fn conditions<'a>(
     let families = [("IPv4", usage.v4, usage.withheld_v4), ("IPv6", usage.v6, usage.withheld_v6)];
     let levels = families.into_iter().filter_map(|(family, fill, withheld)| {
         let Fill { used, free } = fill?;
-        let others = if withheld.count() == 0 { String::new() } else { format!(", with {withheld}") };
-        let text = format!("{used} of {} {family} addresses are used{others}", used.saturating_add(free));
+        let withheld_suffix =
+            if withheld.count() == 0 { String::new() } else { format!(", with {withheld}") };
+        let text =
+            format!("{used} of {} {family} addresses are used{withheld_suffix}", used.saturating_add(free));
         let available = free.unsigned_abs().saturating_sub(withheld.count());
         Some((before.next(used.unsigned_abs() + withheld.count(), available), text))
     });
@@ -66,7 +68,7 @@ pub(crate) fn conditions<'a>(
 }
 
 /// The merge patch of a LoadBalancerPool, if its status is out of date.
-pub(crate) fn own_status(
+pub(crate) fn native_status(
     pool: &LoadBalancerPool,
     usage: &Usage,
     wanted: [WantedCondition; 3],
@@ -85,7 +87,7 @@ pub(crate) fn own_status(
         .map(|(namespace, values)| User { namespace: namespace.clone(), values: *values })
         .collect();
     status.largest_users.sort_by_key(|user| std::cmp::Reverse(user.values));
-    status.largest_users.truncate(USERS);
+    status.largest_users.truncate(MAX_NAMED_USERS);
     // The end of a cool-down needs no write, because readers can compute it from the time in the status.
     let has_new_release = usage.cooling_down.iter().any(|released| !before.cooling_down.contains(released));
     (status != before || has_new_release).then(|| {

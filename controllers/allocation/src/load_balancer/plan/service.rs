@@ -39,7 +39,7 @@ pub(crate) struct Decision {
 pub(crate) fn clean_up(service: &Service) -> Decision {
     let mut conditions = conditions(service).to_vec();
     conditions.retain(|condition| ![ASSIGNED_CONDITION, ANNOUNCED_CONDITION].contains(&&*condition.type_));
-    let mut annotations = records(None);
+    let mut annotations = pool_annotations(None);
     annotations[ANNOUNCED_RECORD] = Value::Null;
     let patch = json!({"metadata": {"annotations": annotations}, "status": {"conditions": conditions}});
     Decision { patch: (conditions != self::conditions(service)).then_some(patch), ..Decision::default() }
@@ -47,27 +47,28 @@ pub(crate) fn clean_up(service: &Service) -> Decision {
 
 /// Decides the status patch and the Event for a Service that this controller serves. `manager` is the other field manager of its status.
 pub(crate) fn decide(
-    all: &LoadBalancers,
+    allocator: &LoadBalancers,
     (service, manager): (&Service, Option<&str>),
     ownership: &Ownership,
     namespace: &Labels,
     now: Timestamp,
 ) -> Decision {
     let stored = virtual_addresses(service);
-    let second = now.as_second();
-    let rival = ownership.rival.as_ref().filter(|rival| second < rival.forgotten_at());
-    let truce = rival.and_then(|rival| rival.truce_until(second));
+    let now_seconds = now.as_second();
+    let rival = ownership.rival.as_ref().filter(|rival| now_seconds < rival.reported_until());
+    let backoff_end = rival.and_then(|rival| rival.backoff_until(now_seconds));
     let other = || describe_other(manager.or(rival.and_then(|rival| rival.manager.as_deref())));
-    let is_ours = |address: &IpAddr| ownership.addresses.contains(address) || all.pool_of(*address).is_some();
+    let is_ours =
+        |address: &IpAddr| ownership.addresses.contains(address) || allocator.pool_of(*address).is_some();
     let (with_ip, host_names): (Vec<_>, Vec<_>) =
         ingress(service).iter().partition(|entry| entry.ip.is_some());
     // Next to our addresses, a host name comes from a DNS controller. A host name without any address belongs to a cloud's load balancer.
-    let is_only_named = with_ip.is_empty() && !host_names.is_empty() && ownership.addresses.is_empty();
-    let is_foreign = is_only_named || stored.len() < with_ip.len() || !stored.iter().all(is_ours);
-    let fresh = || all.plan(service, &[], namespace, second);
+    let has_only_host_names = with_ip.is_empty() && !host_names.is_empty() && ownership.addresses.is_empty();
+    let is_foreign = has_only_host_names || stored.len() < with_ip.len() || !stored.iter().all(is_ours);
+    let plan_from_scratch = || allocator.plan(service, &[], namespace, now_seconds);
     // If the Service requests an address or a pool, and our pools can meet that request, the Service is meant for this controller.
-    let takes_over = is_foreign && has_request(service) && !fresh().addresses.is_empty();
-    if (is_foreign && !takes_over) || truce.is_some() {
+    let takes_over = is_foreign && has_request(service) && !plan_from_scratch().addresses.is_empty();
+    if (is_foreign && !takes_over) || backoff_end.is_some() {
         let message = format!(
             "{}; its addresses are left alone. If that controller is gone, request an address or a pool, or clear \
              status.loadBalancer",
@@ -81,17 +82,18 @@ pub(crate) fn decide(
         }
         let decision =
             with_status(service, !is_foreign && !stored.is_empty(), (OTHER_CONTROLLER, message), now);
-        return Decision { recheck_at: truce, is_contested: truce.is_some(), ..decision };
+        return Decision { recheck_at: backoff_end, is_contested: backoff_end.is_some(), ..decision };
     }
 
     let remembered = if stored.is_empty() || takes_over { &ownership.addresses } else { &stored };
     let current = ownership.pending.as_ref().unwrap_or(remembered);
-    let is_shared = stored.iter().any(|address| all.holders(*address).nth(1).is_some());
-    let is_usable = |address: &IpAddr| !stored.contains(address) && !all.is_avoided(*address, second);
-    let replacement = (ownership.should_replace(service, second) && *current == stored && !is_shared)
-        .then(fresh)
+    let is_shared = stored.iter().any(|address| allocator.holders(*address).nth(1).is_some());
+    let is_usable =
+        |address: &IpAddr| !stored.contains(address) && !allocator.is_avoided(*address, now_seconds);
+    let replacement = (ownership.should_replace(service, now_seconds) && *current == stored && !is_shared)
+        .then(plan_from_scratch)
         .filter(|other| other.addresses.len() >= stored.len() && other.addresses.iter().all(is_usable));
-    let assignment = replacement.unwrap_or_else(|| all.plan(service, current, namespace, second));
+    let assignment = replacement.unwrap_or_else(|| allocator.plan(service, current, namespace, now_seconds));
     let addresses = assignment.addresses;
     let condition = match (assignment.problem, rival) {
         (Some(problem), _) if addresses.is_empty() => (problem.reason.as_str(), problem.message),
@@ -103,7 +105,7 @@ pub(crate) fn decide(
             (OTHER_CONTROLLER, format!("{}. The Service has {}", other(), list(addresses.iter())))
         }
         (None, None) => {
-            let from = |address: &IpAddr| Some(format!("{address} from {}", all.pool_of(*address)?));
+            let from = |address: &IpAddr| Some(format!("{address} from {}", allocator.pool_of(*address)?));
             (ASSIGNED, format!("assigned {}", list(addresses.iter().filter_map(from))))
         }
     };
@@ -122,17 +124,17 @@ pub(crate) fn decide(
     }
     // The annotation that records the pool distinguishes a request for another pool from a change of the pools themselves. So the
     // annotation is replaced only when the addresses change.
-    let pools: Vec<_> = addresses.iter().filter_map(|address| all.pool_of(*address)).collect();
+    let pools: Vec<_> = addresses.iter().filter_map(|address| allocator.pool_of(*address)).collect();
     if let Some(first) =
         pools.first().filter(|_| addresses != stored || recorded_pools(service).next().is_none())
     {
         let mut names: Vec<&str> = pools.iter().map(|pool| pool.name.as_str()).collect();
         names.dedup();
         decision.patch.get_or_insert_default()["metadata"]["annotations"] =
-            records(Some((first.kind, names.join(","))));
+            pool_annotations(Some((first.kind, names.join(","))));
     }
-    let expiry = all.next_expiry(second).filter(|_| assignment.is_waiting);
-    let recheck_at = expiry.into_iter().chain(rival.map(super::ownership::Rival::forgotten_at)).min();
+    let expiry = allocator.next_expiry(now_seconds).filter(|_| assignment.is_waiting);
+    let recheck_at = expiry.into_iter().chain(rival.map(super::ownership::Rival::reported_until)).min();
     Decision { addresses: Some(addresses), is_waiting: assignment.is_waiting, recheck_at, ..decision }
 }
 
@@ -158,7 +160,7 @@ fn conditions(service: &Service) -> &[Condition] {
 
 /// A merge patch of the annotations that records the pool names under the key for their kind of pool, and removes the other pool
 /// annotations.
-fn records(pool: Option<(PoolKind, String)>) -> Value {
+fn pool_annotations(pool: Option<(PoolKind, String)>) -> Value {
     let mut annotations: Value = POOL_RECORDS.into_iter().map(|key| (key, Value::Null)).collect();
     if let Some((kind, names)) = pool {
         annotations[POOL_RECORDS[usize::from(kind == PoolKind::IPAddressPool)]] = names.into();

@@ -11,7 +11,7 @@ use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{Plan, PlanError, PlanOptions};
 use service_api::service::{self, cluster_ips, ports, spec_of};
 
-use super::settled::Settled;
+use super::settled::LeastRecentlyUsed;
 use super::{ChosenValue, Decision, Doubt, Input, Reason};
 use crate::webhook::patch::{self, Operation};
 use crate::webhook::review::Verdict;
@@ -48,7 +48,11 @@ impl Input<'_> {
             .with_hints(self.hints);
         let membership = chooser.membership();
         let may_reject = !is_system_service(&self.change.key) && !self.hints.disposable;
-        match self.fill_in(service, membership, &mut Settled { source: &mut chooser, cache: self.cache }) {
+        match self.fill_in(
+            service,
+            membership,
+            &mut LeastRecentlyUsed { source: &mut chooser, cache: self.cache },
+        ) {
             Ok(choice) => self.admit(&choice, chooser.shortage()),
             Err(PlanError::Internal(message)) if may_reject => no_free_value(message, chooser.shortage()),
             // The API server reports an invalid Service with its own message.
@@ -128,7 +132,7 @@ impl Input<'_> {
             .any(|value| self.cache.is_in_a_pool(value));
         Ok(if has_chosen && is_from_a_pool && self.requests_unavailable_address() {
             Addresses::Withheld
-        } else if has_chosen && !self.leaves_addresses_open() {
+        } else if has_chosen && !self.leaves_addresses_to_server() {
             Addresses::Set
         } else {
             Addresses::Untouched
@@ -248,9 +252,9 @@ impl Input<'_> {
     fn ranges_restrict_ports(&self) -> bool {
         let server = self.cache.flag_ports();
         let upper_band = u64::from(server.first()) + port_band(server.size());
-        let is_crowded = self.cache.allocations().ports.allocated() >= u64::from(server.size() / 2);
+        let is_half_full = self.cache.allocations().ports.allocated() >= u64::from(server.size() / 2);
         self.cache.port_ranges().iter().any(|(name, range)| {
-            is_crowded
+            is_half_full
                 || name == DEFAULT_RANGE
                 || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band)
         })

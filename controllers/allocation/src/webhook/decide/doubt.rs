@@ -18,7 +18,7 @@ pub(in crate::webhook) enum Doubt {
 
 impl Input<'_> {
     pub(super) fn doubt_about_request(&self) -> Option<Doubt> {
-        if self.has_leftover() {
+        if self.has_leftover_ip_address() {
             return Some(Doubt::Leftover);
         }
         self.requests_used_value().then_some(Doubt::Cache)
@@ -33,7 +33,7 @@ impl Input<'_> {
 
     /// Whether a deleted Service of the same name left an IPAddress behind that blocks a pool's address. Only an address that the new
     /// Service requests or is entitled to counts.
-    fn has_leftover(&self) -> bool {
+    fn has_leftover_ip_address(&self) -> bool {
         let key = &self.change.key;
         let pools = self.cache.pool_state();
         let is_wanted = |value: Value| {

@@ -3,7 +3,7 @@
 //! | Step | Module | Stages |
 //! | --- | --- | --- |
 //! | Check the values that the Service requests against the rules | `check` | Both |
-//! | Choose the values that it leaves open, avoiding recently used ones | `choose`, `settled` | Mutating |
+//! | Choose the values that it leaves unset, avoiding recently used ones | `choose`, `settled` | Mutating |
 //! | Note whether waiting a moment could give a better result | `doubt` | Mutating |
 //! | Predict whether the API server will reject the request | `outcome` | Mutating |
 //!
@@ -159,7 +159,7 @@ impl Input<'_> {
 
     fn validate(&self) -> Decision {
         let mut requested = self.requested();
-        if self.leaves_addresses_open() {
+        if self.leaves_addresses_to_server() {
             // The addresses may be placeholders, and the mutating stage has checked the addresses that are not placeholders.
             requested.retain(|value| value.kind() == Kind::Port);
         }
@@ -188,7 +188,7 @@ impl Input<'_> {
 
     /// Whether the cluster IPs must be left to the API server. In a dry run, kube-apiserver checks a cluster IP against one of its ranges
     /// at random, so with several ranges it could reject the address that the webhook chose.
-    fn leaves_addresses_open(&self) -> bool {
+    fn leaves_addresses_to_server(&self) -> bool {
         self.change.dry_run
             && [Family::V4, Family::V6].into_iter().any(|family| self.ranges(family).count() > 1)
     }

@@ -25,12 +25,12 @@ impl Input<'_> {
             Some(old) => validate_update(&service, old),
             None => validate_create(&service),
         };
-        errors.iter().any(is_final)
+        errors.iter().any(remains_after_defaulting)
     }
 }
 
 /// Whether an error remains after the API server has filled in the Service's remaining fields, including its name, UID and version.
-fn is_final(error: &FieldError) -> bool {
+fn remains_after_defaulting(error: &FieldError) -> bool {
     let field = error.field.as_str();
     if field.starts_with("metadata") {
         return field.starts_with("metadata.labels") || field.starts_with("metadata.annotations");

@@ -13,35 +13,35 @@ use service_allocators::{AddressError, AddressLedger, Family, PortLedger};
 use crate::ledger::LedgerCache;
 
 /// How often a choice is repeated to avoid a recently used value.
-const REDRAWS: usize = 8;
+const MAX_RETRIES: usize = 8;
 
-/// A source that takes the least recently used of several draws from another source. It does not check requested values.
-pub(super) struct Settled<'a, S> {
+/// A source that takes the least recently used of several candidates from another source. It does not check requested values.
+pub(super) struct LeastRecentlyUsed<'a, S> {
     pub(super) source: &'a mut S,
     pub(super) cache: &'a LedgerCache,
 }
 
-impl<S> Settled<'_, S> {
-    fn best_draw<T: Copy, E>(
+impl<S> LeastRecentlyUsed<'_, S> {
+    fn best_candidate<T: Copy, E>(
         &mut self,
         value: fn(T) -> Value,
-        draw: impl Fn(&mut S) -> Result<T, E>,
+        choose: impl Fn(&mut S) -> Result<T, E>,
     ) -> Result<T, E> {
-        let risk = |drawn: &T| self.cache.releases.possibly_held_for(value(*drawn));
-        let mut best = draw(self.source)?;
-        for _ in 0..REDRAWS {
+        let risk = |candidate: &T| self.cache.releases.possibly_held_for(value(*candidate));
+        let mut best = choose(self.source)?;
+        for _ in 0..MAX_RETRIES {
             if risk(&best).is_zero() {
                 break;
             }
-            best = std::cmp::min_by_key(best, draw(self.source)?, risk);
+            best = std::cmp::min_by_key(best, choose(self.source)?, risk);
         }
         Ok(best)
     }
 }
 
-impl<S: Source> Source for Settled<'_, S> {
+impl<S: Source> Source for LeastRecentlyUsed<'_, S> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
-        self.best_draw(Value::Address, |source| source.choose_address(ledger, family))
+        self.best_candidate(Value::Address, |source| source.choose_address(ledger, family))
     }
 
     fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
@@ -54,7 +54,7 @@ impl<S: Source> Source for Settled<'_, S> {
         ledger: &PortLedger,
         except: &[u16],
     ) -> Result<u16, PortError> {
-        self.best_draw(Value::Port, |source| source.choose_port_for(port, ledger, except))
+        self.best_candidate(Value::Port, |source| source.choose_port_for(port, ledger, except))
     }
 
     fn failure(&self) -> Option<String> {

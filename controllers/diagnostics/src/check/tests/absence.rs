@@ -7,14 +7,14 @@ use crate::check::{Scope, check};
 use crate::explain::{Question, Subject};
 use crate::input::Object;
 
-fn extra(spec: &str) -> String {
+fn extra_service(spec: &str) -> String {
     object("v1", "Service", &format!("{{{spec} ports: [{{port: 9000}}]}}"))
 }
 
 /// `expected` is the first finding in three cases: the input is complete, it installs a chart, and one of its paths was not read.
 #[rstest]
-#[case(extra("selector: {app: grafana},"), ["Problem NoPods", "Note NoPods", "Note NoPods"])]
-#[case(extra(""), ["Warning NoEndpoints", "Note NoEndpoints", "Note NoEndpoints"])]
+#[case(extra_service("selector: {app: grafana},"), ["Problem NoPods", "Note NoPods", "Note NoPods"])]
+#[case(extra_service(""), ["Warning NoEndpoints", "Note NoEndpoints", "Note NoEndpoints"])]
 #[case(
     [SERVICE, DEPLOYMENT].join("\n").replace("web", "idle").replace("replicas: 2", "replicas: 0"),
     ["Warning NoPods", "Note NoPods", "Note NoPods"]
@@ -27,7 +27,7 @@ fn extra(spec: &str) -> String {
 #[case(ingress("{name: wbe, port: {number: 80}}"), ["Warning ServiceMissing"; 3])]
 #[case(ingress("{name: web, port: {number: 81}}"), ["Problem IngressPortMissing"; 3])]
 #[case(SERVICE.replace("name: web", "name: web-headless").replace("app: web", "app: wbe"), ["Problem NoPods"; 3])]
-#[case(extra("selector: {app: x},").replace("9000", "80") + "\n" + &DEPLOYMENT.replace("web", "shop"), ["Problem NoPods"; 3])]
+#[case(extra_service("selector: {app: x},").replace("9000", "80") + "\n" + &DEPLOYMENT.replace("web", "shop"), ["Problem NoPods"; 3])]
 #[case(SERVICE.replace("name: web", "name: two").replace("80", "80, targetPort: http"), ["Problem NamedPortMissing"; 3])]
 fn severity_depends_on_how_complete_the_input_is(#[case] other: String, #[case] expected: [&str; 3]) {
     let objects = [SERVICE, DEPLOYMENT, &other].join("\n");
@@ -43,7 +43,7 @@ fn severity_depends_on_how_complete_the_input_is(#[case] other: String, #[case] 
 }
 
 /// Checks manifests that are all in `shop/all.yaml`, while the file `damaged` cannot be parsed.
-fn first_finding_in_folder(manifests: &[&str], damaged: &str) -> String {
+fn first_finding_in_folder(manifests: &[&str], unparsable: &str) -> String {
     let mut input = input(Subject::All, "", "");
     for manifest in manifests {
         let value: serde_json::Value = serde_saphyr::from_str(manifest).unwrap();
@@ -52,7 +52,7 @@ fn first_finding_in_folder(manifests: &[&str], damaged: &str) -> String {
         let object = Object::new(group, value["kind"].as_str().unwrap(), json.as_bytes());
         input.add(object.at("shop/all.yaml", 1, &|_| 1)).unwrap();
     }
-    input.miss_manifest(damaged);
+    input.miss_manifest(unparsable);
     let first = check(&input.finish(0), &Scope::default(), &Question::default()).findings.remove(0);
     format!("{} {}: {}", first.severity, first.code, first.message)
 }
@@ -63,13 +63,13 @@ fn first_finding_in_folder(manifests: &[&str], damaged: &str) -> String {
 #[case("app: wbe", "shop/x.yaml", "Problem NoPods")]
 fn an_unparsable_manifest_in_the_same_folder_downgrades_no_pods_unless_there_is_a_typo(
     #[case] selector: &str,
-    #[case] damaged: &str,
+    #[case] unparsable: &str,
     #[case] expected: &str,
 ) {
-    let service = extra(&format!("selector: {{{selector}}},")).replace("9000", "80");
-    let first = first_finding_in_folder(&[&service, DEPLOYMENT], damaged);
+    let service = extra_service(&format!("selector: {{{selector}}},")).replace("9000", "80");
+    let first = first_finding_in_folder(&[&service, DEPLOYMENT], unparsable);
     assert!(first.starts_with(expected), "{first}");
-    assert_eq!(first.contains(damaged), expected.starts_with("Note"), "{first}");
+    assert_eq!(first.contains(unparsable), expected.starts_with("Note"), "{first}");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn the_pods_of_a_stateful_set_are_numbered_from_its_first_ordinal() {
 }
 
 #[test]
-fn a_service_of_another_tool_is_not_read() {
+fn a_service_without_an_api_version_is_rejected_as_input() {
     let json = br#"{"kind": "Service", "metadata": {"name": "a"}, "spec": {"mode": "WEB", "port": 80}}"#;
     let error = input(Subject::All, "", "").add(Object::new("", "Service", json)).unwrap_err();
     assert!(error.to_string().contains("no apiVersion"), "{error}");

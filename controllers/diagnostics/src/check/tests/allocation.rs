@@ -12,7 +12,7 @@ use crate::explain::{self, Kind, Question, Subject, range};
 const NO_ADDRESS: &str = "clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9],  => ";
 const NO_PORT: &str = ", nodePort: 30080 => ";
 const LOCAL: &str = "NodePort, => LoadBalancer, externalTrafficPolicy: Local,";
-const FLAG: &str = "--controllers '*,service-allocation-controller'";
+const ALLOCATOR_FLAG: &str = "--controllers '*,service-allocation-controller'";
 const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: web-1, namespace: default, \
     uid: e, labels: {service.kubernetes.io/headless: '', kubernetes.io/service-name: web, \
     endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}}, ports: [{port: 80}], \
@@ -25,7 +25,7 @@ fn stored(version: &str, kind: &str, name: &str, spec: &str) -> String {
     )
 }
 
-fn ours(kind: &str, name: &str, spec: &str) -> String {
+fn custom_resource(kind: &str, name: &str, spec: &str) -> String {
     stored("service-control-plane.io/v1alpha1", kind, name, spec)
 }
 
@@ -34,7 +34,7 @@ fn ours(kind: &str, name: &str, spec: &str) -> String {
 fn ranges(addresses: u16, ports: u16) -> String {
     let holder = "parentRef: {resource: services, namespace: a, name: b}";
     let mut text = CIDR.replace("10.96.0.0/16", "10.96.0.8/29") + "\n";
-    text += &ours("NodePortRange", "kubernetes", "{firstPort: 30080, lastPort: 30083}");
+    text += &custom_resource("NodePortRange", "kubernetes", "{firstPort: 30080, lastPort: 30083}");
     for host in 15 - addresses..15 {
         text += &stored(
             "networking.k8s.io/v1",
@@ -44,7 +44,7 @@ fn ranges(addresses: u16, ports: u16) -> String {
         );
     }
     for port in 30084 - ports..30084 {
-        text += &ours("NodePort", &port.to_string(), &format!("{{protocols: [TCP], {holder}}}"));
+        text += &custom_resource("NodePort", &port.to_string(), &format!("{{protocols: [TCP], {holder}}}"));
     }
     text
 }
@@ -68,7 +68,7 @@ fn pending(edits: &[&str], others: &str) -> Vec<Diagnostic> {
 fn a_pending_service_has_one_finding_for_all_missing_values(#[case] edits: &[&str], #[case] expected: &str) {
     assert_first(&[&edited(&[STORED], edits), POD].join("\n"), "", expected);
     let found = pending(edits, "");
-    assert!(found.len() == 1 && found[0].fix.contains(FLAG), "{found:#?}");
+    assert!(found.len() == 1 && found[0].fix.contains(ALLOCATOR_FLAG), "{found:#?}");
 }
 
 #[rstest]
@@ -82,7 +82,7 @@ fn a_service_that_needs_no_value_is_not_pending(#[case] edits: &[&str]) {
 }
 
 fn pool(values: &str, fallback: &str) -> String {
-    ours("ServicePool", "gold", &format!("{{{values}, fallback: {fallback}}}"))
+    custom_resource("ServicePool", "gold", &format!("{{{values}, fallback: {fallback}}}"))
 }
 
 fn event(reason: &str) -> String {
@@ -96,17 +96,17 @@ const TWO_PORTS: &str = "{port: 80} => {name: a, port: 80}, {name: b, port: 81}"
 const TWO_PROTOCOLS: &str = "{port: 80} => {name: a, port: 80}, {name: b, port: 80, protocol: UDP}";
 
 #[rstest]
-#[case(&[], ranges(5, 3), "no allocator is running", FLAG)]
+#[case(&[], ranges(5, 3), "no allocator is running", ALLOCATOR_FLAG)]
 #[case(&[], ranges(6, 1), "ServiceCIDR kubernetes (10.96.0.8/29) is full", "another ServiceCIDR")]
 #[case(&[], ranges(1, 4), "NodePortRange kubernetes (30080-30083) is full", "node port range")]
 #[case(&[TWO_PORTS], ranges(1, 3), "Too few node ports", "node port range")]
 #[case(&[LOCAL], ranges(1, 3), "Too few node ports", "node port range")]
-#[case(&[TWO_PROTOCOLS], ranges(1, 3), "no allocator is running", FLAG)]
+#[case(&[TWO_PROTOCOLS], ranges(1, 3), "no allocator is running", ALLOCATOR_FLAG)]
 #[case(&["[IPv4] => [IPv6]"], ranges(1, 1), "Too few IPv6 addresses", "another ServiceCIDR")]
 #[case(&[], ranges(1, 1) + &pool(LAST_PORT, "Forbidden"), "ServicePool gold", "Enlarge")]
-#[case(&[], ranges(1, 1) + &pool(LAST_PORT, "Allowed"), "no allocator is running", FLAG)]
+#[case(&[], ranges(1, 1) + &pool(LAST_PORT, "Allowed"), "no allocator is running", ALLOCATOR_FLAG)]
 #[case(&[], event("PortRangeFull"), "reports a full range", "node port range")]
-#[case(&[], ranges(1, 1) + &event("PortRangeFull"), "no allocator is running", FLAG)]
+#[case(&[], ranges(1, 1) + &event("PortRangeFull"), "no allocator is running", ALLOCATOR_FLAG)]
 fn the_fix_for_a_pending_service_fits_the_cause(
     #[case] edits: &[&str],
     #[case] others: String,
@@ -122,7 +122,7 @@ fn second_cidr(cidr: &str) -> String {
 }
 
 fn second_port_range(role: &str) -> String {
-    ours("NodePortRange", "extra", &format!("{{firstPort: 31000, lastPort: 31009, role: {role}}}"))
+    custom_resource("NodePortRange", "extra", &format!("{{firstPort: 31000, lastPort: 31009, role: {role}}}"))
 }
 
 /// The stored Service has the first address and the first port.

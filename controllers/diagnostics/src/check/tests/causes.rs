@@ -153,7 +153,7 @@ fn related_manifests_are_checked(#[case] other: String, #[case] expected: &str) 
 }
 
 #[test]
-fn a_wrong_probe_port_ranks_above_the_pods_that_it_keeps_unready() {
+fn a_wrong_probe_port_is_reported_before_the_unready_pods() {
     let pod = POD.replace("[{ports", "[{readinessProbe: {tcpSocket: {port: 81}}, ports");
     assert_first(&[STORED, &pod].join("\n"), "", "");
     let failing = pod.replace("'True'}]", "'False'}], containerStatuses: [{state: {running: {}}}]");
@@ -193,7 +193,7 @@ fn unknown_slices_and_redacted_addresses_are_not_faults() {
 }
 
 #[test]
-fn causes_that_objects_cannot_show_are_listed_as_next_steps() {
+fn next_steps_list_the_causes_that_are_not_visible_in_objects() {
     let kinds: Vec<&str> =
         report(&[STORED, POD].join("\n"), "").unknown.iter().map(|unknown| unknown.kind).collect();
     assert_eq!(kinds, ["Client", "Node access", "Listener", "Network"]);
@@ -242,7 +242,7 @@ fn next_steps_name_only_addresses_that_exist(
 }
 
 #[test]
-fn a_wrong_protocol_is_not_blamed_on_the_name() {
+fn a_protocol_mismatch_is_not_reported_as_a_wrong_port_name() {
     let udp = SERVICE.replace("port: 80", "port: 80, protocol: UDP, targetPort: http");
     assert_first(
         &[&udp.replace(SELECTOR, ""), ENDPOINTS].join("\n"),
@@ -273,7 +273,7 @@ fn deleting_an_essential_service_is_not_advised(#[case] name: &str, #[case] advi
 }
 
 #[test]
-fn a_flag_is_not_quoted_with_its_value() {
+fn a_finding_does_not_reveal_the_value_of_a_command_line_flag() {
     let manifests = [server("name: c"), client("args: ['--auth:hunter2', 'http://web:81']")].join("\n");
     assert_first(&manifests, "", "Warning ClientPortMismatch: uses web:81 (its command)");
 }
@@ -335,7 +335,7 @@ fn a_selector_without_a_near_match_is_compared_with_a_workload() {
 /// A mirrored slice inherits the annotations of its Endpoints object, and the slice in this test differs from the desired slice only in
 /// those annotations.
 #[test]
-fn a_write_of_metadata_alone_is_described() {
+fn simulate_describes_a_write_that_changes_only_metadata() {
     let endpoints =
         ENDPOINTS.replace("name: web", "name: web, namespace: default, uid: e, annotations: {a: b}");
     let slice = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: web-1, namespace: default, \

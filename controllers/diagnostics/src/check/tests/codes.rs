@@ -33,7 +33,7 @@ fn manifests(other: &str, edits: &[&str]) -> String {
     edited(&[SERVICE, DEPLOYMENT, other], edits)
 }
 
-fn web(objects: &str) -> explain::explanation::ServiceExplanation {
+fn explain_web(objects: &str) -> explain::explanation::ServiceExplanation {
     explain::of_service(&input(Subject::All, objects, "").finish(0), "default", "web", &Question::default())
         .unwrap()
 }
@@ -46,7 +46,7 @@ fn web(objects: &str) -> explain::explanation::ServiceExplanation {
 #[case(&["addresses => notReadyAddresses"], "Problem EndpointsDiffer: not ready instead of ready")]
 #[case(&["web => kubernetes"], "Problem EndpointsDiffer: missing")]
 #[case(&["web => db, namespace: shop"], "Warning EndpointsDiffer: missing")]
-fn endpoints_are_compared_by_what_clients_see(#[case] edits: &[&str], #[case] expected: &str) {
+fn endpoints_are_compared_by_addresses_ports_and_readiness(#[case] edits: &[&str], #[case] expected: &str) {
     for metadata in
         ["", "resourceVersion: '1', labels: {endpoints.kubernetes.io/managed-by: endpoint-controller}, "]
     {
@@ -57,7 +57,7 @@ fn endpoints_are_compared_by_what_clients_see(#[case] edits: &[&str], #[case] ex
 }
 
 #[test]
-fn excerpts_are_not_mistaken_for_faults() {
+fn partial_input_is_not_reported_as_a_fault() {
     assert_first(&cluster(SLICE, &[]), "", "");
     assert_first(&cluster("", &["port: 80 => name: null, port: 80.0"]), "", "");
     assert_first(&edited(&[STORED, ENDPOINTS], &[]), "", "");
@@ -67,15 +67,15 @@ fn excerpts_are_not_mistaken_for_faults() {
 
 #[test]
 fn only_a_published_pod_is_reported_as_receiving_traffic() {
-    assert_eq!(web(&cluster("", &[])).pods[0].message, "eligible for traffic");
+    assert_eq!(explain_web(&cluster("", &[])).pods[0].message, "eligible for traffic");
     let published =
         cluster(SLICE, &["0.1] => 0.1], targetRef: {kind: Pod, namespace: default, name: web-5d-x, uid: p}"]);
-    assert_eq!(web(&published).pods[0].message, "receives traffic");
+    assert_eq!(explain_web(&published).pods[0].message, "receives traffic");
 }
 
 #[test]
 fn a_guessed_node_port_range_is_not_stated_as_fact() {
-    let origin = |edits| web(&cluster("", edits)).ports.remove(0).origin.unwrap();
+    let origin = |edits| explain_web(&cluster("", edits)).ports.remove(0).origin.unwrap();
     assert!(origin(&[]).message.contains("default range"));
     let outside = origin(&["30080 => 9760"]);
     assert_eq!((outside.span, outside.band), (None, None));
@@ -91,7 +91,7 @@ fn a_guessed_node_port_range_is_not_stated_as_fact() {
     );
 }
 
-fn balancer(created: &str) -> String {
+fn load_balancer_created_at(created: &str) -> String {
     cluster(
         "",
         &[
@@ -101,7 +101,7 @@ fn balancer(created: &str) -> String {
     )
 }
 
-fn routed(edits: &[&str]) -> String {
+fn manifests_with_ingress(edits: &[&str]) -> String {
     manifests(&ingress("{name: web, port: {number: 80}}"), edits)
 }
 
@@ -114,23 +114,24 @@ fn many_addresses() -> String {
     ENDPOINTS.replace("{ip: 192.0.2.1}", &addresses.join(", ")).replace("web", "web, resourceVersion: '1'")
 }
 
-const FAILURE: &str = "{apiVersion: v1, kind: Event, type: Warning, involvedObject: {kind: Service, namespace: default, name: web}}";
-const ALIAS: &str = "selector: {app: web} => type: ExternalName, externalName: 192.0.2.1";
+const WARNING_EVENT: &str = "{apiVersion: v1, kind: Event, type: Warning, involvedObject: {kind: Service, namespace: default, name: web}}";
+const EXTERNAL_NAME: &str = "selector: {app: web} => type: ExternalName, externalName: 192.0.2.1";
 const CRASHING: &str = "'True'}] => 'False'}], containerStatuses: [{state: {waiting: {reason: Error}}}]";
 const STALE: &str = "[10.1.0.1] => [10.1.0.2]";
 const FOREIGN: &str = "endpointslice-controller.k8s.io => mesh";
 const STATEFUL: [&str; 2] = ["Deployment => StatefulSet", "replicas => serviceName: web, replicas"];
 const PEERS: &str = "name: c => args: ['web-0.web:80'], readinessProbe: {tcpSocket: {port: 80}}";
-const HOLDER: &str = "{protocols: [TCP], parentRef: {resource: services, namespace: a, name: b}}";
+const NODE_PORT_OF_OTHER_SERVICE: &str =
+    "{protocols: [TCP], parentRef: {resource: services, namespace: a, name: b}}";
 
 #[rstest]
 #[case("Warning Deleting", cluster("", &["uid: s => uid: s, deletionTimestamp: '2026-01-01T00:00:00Z'"]))]
 #[case("Problem NoClusterIP", cluster("", &["clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], => "]))]
 #[case("Note PortsCrossed", manifests("", &["port: 80 => port: 443, targetPort: 80"]))]
-#[case("Warning BackendProtocolMismatch", routed(&["port: 80 => port: 80, targetPort: 443", "rules => ingressClassName: nginx, rules"]))]
-#[case("Note ExternalNameIsIP", routed(&[ALIAS]))]
-#[case("Note ExternalName", manifests("", &[ALIAS]))]
-#[case("Note ExternalNamePortMapping", manifests("", &[ALIAS, "port: 80 => port: 80, targetPort: 81"]))]
+#[case("Warning BackendProtocolMismatch", manifests_with_ingress(&["port: 80 => port: 80, targetPort: 443", "rules => ingressClassName: nginx, rules"]))]
+#[case("Note ExternalNameIsIP", manifests_with_ingress(&[EXTERNAL_NAME]))]
+#[case("Note ExternalName", manifests("", &[EXTERNAL_NAME]))]
+#[case("Note ExternalNamePortMapping", manifests("", &[EXTERNAL_NAME, "port: 80 => port: 80, targetPort: 81"]))]
 #[case("Warning EndpointIsClusterIP", without_selector(&ENDPOINTS.replace("192.0.2.1", "10.96.0.9")))]
 #[case("Note NoSelector", without_selector(ENDPOINTS))]
 #[case("Warning OverCapacity", without_selector(&many_addresses()))]
@@ -138,7 +139,7 @@ const HOLDER: &str = "{protocols: [TCP], parentRef: {resource: services, namespa
 #[case("Warning NodeAgentNotReady", cluster("", &["app: web => app: x, app.kubernetes.io/name: service-node-proxy", CRASHING]))]
 #[case("Warning NodeAgentNotReady", cluster("", &["app: web => app: service-announcer", CRASHING, "containerStatuses => initContainerStatuses"]))]
 #[case("Note ExternalIPsDeprecated", manifests("", &["ports: [{port => externalIPs: [192.0.2.7], ports: [{port"]))]
-#[case("Problem NodePortOfAnother", cluster(&ours("NodePort", HOLDER), &["other => '30080'"]))]
+#[case("Problem NodePortOfAnother", cluster(&ours("NodePort", NODE_PORT_OF_OTHER_SERVICE), &["other => '30080'"]))]
 #[case("Warning NoEndpointsOfFamily", cluster("", &["[IPv4] => [IPv4, IPv6]"]))]
 #[case("Warning NodeUnknown", cluster(&NODE.replace("n1", "n2"), &[]))]
 #[case("Problem LeftOut", cluster(&NODE.replace("n1", "n2"), &[]))]
@@ -157,10 +158,10 @@ const HOLDER: &str = "{protocols: [TCP], parentRef: {resource: services, namespa
 #[case("Note SlicesUnknown", cluster("", &[]))]
 #[case("Note NoService", without_selector(POD))]
 #[case("Note SourceRangesRestrict", cluster("", &["NodePort => LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]"]))]
-#[case("Note ClientAddressLost", balancer("00:00"))]
-#[case("Warning LoadBalancerPending", balancer("00:00"))]
-#[case("Warning LoadBalancerPending", balancer("00:55") + FAILURE)]
-#[case("Problem LoadBalancerPending", balancer("00:00") + FAILURE)]
+#[case("Note ClientAddressLost", load_balancer_created_at("00:00"))]
+#[case("Warning LoadBalancerPending", load_balancer_created_at("00:00"))]
+#[case("Warning LoadBalancerPending", load_balancer_created_at("00:55") + WARNING_EVENT)]
+#[case("Problem LoadBalancerPending", load_balancer_created_at("00:00") + WARNING_EVENT)]
 #[case("Note NetworkPolicyRestricts", manifests(&policy("[{from: [{podSelector: {}}]}]"), &[]))]
 #[case("Note NoContainerPorts", manifests("", &["{containerPort: 80} => "]))]
 #[case("Warning ClientPortMismatch", cluster("", &["[{ports => [{args: ['http://10.96.0.9:30080'], ports"]))]

@@ -10,7 +10,7 @@ use crate::check::{Scope, check};
 use crate::explain::{Question, Subject};
 use crate::simulate::{ServiceFilter, Simulator};
 
-fn selecting(labels: &str) -> String {
+fn service_with_selector(labels: &str) -> String {
     SERVICE.replace("{app: web}", labels)
 }
 
@@ -64,7 +64,7 @@ fn only_a_related_custom_resource_downgrades_no_pods_to_a_note(
     #[case] other: String,
     #[case] expected: &str,
 ) {
-    let objects = [selecting(labels), client("name: c"), other].join("\n");
+    let objects = [service_with_selector(labels), client("name: c"), other].join("\n");
     assert_first(&objects, "", expected);
     let first = &report(&objects, "").findings[0];
     assert_eq!(first.fix.contains("spec.selector"), expected.starts_with("Problem"), "{first:?}");
@@ -140,7 +140,7 @@ fn old_ingress(version: &str) -> String {
     object(version, "Ingress", "{rules: [{http: {paths: [{backend: {serviceName: web, servicePort: 80}}]}}]}")
 }
 
-fn calling(address: &str) -> String {
+fn client_of(address: &str) -> String {
     client(&format!("args: ['{address}']"))
 }
 
@@ -154,9 +154,9 @@ const VARIABLE: &str = "args: [\"set $up http://web.default.svc.cluster.local;\\
 #[case(old_ingress("networking.k8s.io/v1beta1"), "Warning RemovedApiVersion: 1.22")]
 #[case(policy("[{form: []}]"), "Problem UnknownField: spec.ingress[0].form")]
 #[case(ingress("{name: grafana, port: {number: 80}}"), "Note ServiceMissing")]
-#[case(calling("http://cart.default.svc.cluster.local"), "Note ServiceMissing: cart")]
-#[case(calling("http://web.other.svc.clusterset.local"), "")]
-#[case(calling("http://webs.default.svc.cluster.local") + "\n" + &named("serving.knative.dev/v1", "Service", "webs", "{template: {}}"), "")]
+#[case(client_of("http://cart.default.svc.cluster.local"), "Note ServiceMissing: cart")]
+#[case(client_of("http://web.other.svc.clusterset.local"), "")]
+#[case(client_of("http://webs.default.svc.cluster.local") + "\n" + &named("serving.knative.dev/v1", "Service", "webs", "{template: {}}"), "")]
 #[case(client(&VARIABLE.replace("http:", "https:")), "")]
 #[case(client("env: [{name: API, value: 'https://web'}], args: ['$(API):80']"), "")]
 #[case(policy("[]") + "\n" + &object("cilium.io/v2", "CiliumNetworkPolicy", "{}"), "Note NetworkPolicyBlocks: CiliumNetworkPolicy other")]
@@ -183,7 +183,7 @@ fn a_workload_that_another_resource_scales_may_have_no_replicas(#[case] other: S
 #[case(ingress("{name: web, port: {number: 81}}"), 1, &["IngressPortMissing"])]
 #[case(route("HTTPRoute", "{name: web, port: 81}"), 1, &["IngressPortMissing"])]
 #[case(policy("[]"), 1, &["NetworkPolicyBlocks"])]
-#[case(calling("http://web:81"), 1, &["ClientPortMismatch"])]
+#[case(client_of("http://web:81"), 1, &["ClientPortMismatch"])]
 #[case(object("monitoring.coreos.com/v1", "ServiceMonitor", "{selector: {matchLabels: {a: b}}}"), 1, &[])]
 #[case(client("name: c"), 0, &[])]
 fn a_change_is_checked_with_the_services_that_it_affects(
@@ -199,10 +199,10 @@ fn a_change_is_checked_with_the_services_that_it_affects(
     assert_eq!((report.services, &found[..]), (services, codes));
 }
 
-fn simulated(objects: &str, edits: &[&str], asked: &ServiceFilter) -> Vec<String> {
+fn simulated(objects: &str, edits: &[&str], service_filter: &ServiceFilter) -> Vec<String> {
     let edits = edits.iter().map(|edit| edit.parse().unwrap()).collect();
     let simulator = Simulator::with_input(input(Subject::All, objects, ""), edits, 100);
-    let findings = simulator.run_and_check(asked, 0, &|| {}).1.findings;
+    let findings = simulator.run_and_check(service_filter, 0, &|| {}).1.findings;
     findings.iter().map(|found| format!("{} {} {}", found.severity, found.code, found.namespace)).collect()
 }
 
@@ -226,8 +226,8 @@ fn simulate_reports_only_the_requested_services() {
     let namespace = |name: &str| ServiceFilter { namespace: Some(name.to_owned()), selector: None };
     let labeled =
         ServiceFilter { namespace: None, selector: service_api::labels::Selector::parse("a=b").ok() };
-    for (asked, findings) in [(namespace("default"), 0), (namespace("two"), 2), (labeled, 0)] {
-        assert_eq!(simulated(&objects, &[], &asked).len(), findings, "{asked:?}");
+    for (service_filter, findings) in [(namespace("default"), 0), (namespace("two"), 2), (labeled, 0)] {
+        assert_eq!(simulated(&objects, &[], &service_filter).len(), findings, "{service_filter:?}");
     }
 }
 
@@ -241,8 +241,9 @@ fn simulate_reports_only_the_requested_services() {
 #[case("NoPod", None)]
 #[case("NoPods:", None)]
 #[case("NoPods:default/w*", None)]
-fn a_rule_silences_only_what_it_names(#[case] rule: &str, #[case] silenced: Option<usize>) {
-    let snapshot = input(Subject::All, &[&selecting("{app: wbe}"), DEPLOYMENT].join("\n"), "").finish(0);
+fn an_ignore_rule_silences_only_matching_findings(#[case] rule: &str, #[case] silenced: Option<usize>) {
+    let snapshot =
+        input(Subject::All, &[&service_with_selector("{app: wbe}"), DEPLOYMENT].join("\n"), "").finish(0);
     let found = rule.parse().ok().map(|rule| {
         let report =
             check(&snapshot, &Scope { ignore: vec![rule], ..Scope::default() }, &Question::default());
@@ -258,7 +259,7 @@ fn a_rule_silences_only_what_it_names(#[case] rule: &str, #[case] silenced: Opti
 #[case([STORED, &exported(&DEPLOYMENT.replace("app: web", "app: x"))].join("\n"), 0)]
 #[case(SERVICE.to_owned(), 1)]
 #[case([STORED, &exported(&client("name: c"))].join("\n"), 1)]
-#[case([&selecting("{app: web, role: primary}"), DEPLOYMENT].join("\n"), 1)]
+#[case([&service_with_selector("{app: web, role: primary}"), DEPLOYMENT].join("\n"), 1)]
 fn selectors_without_evidence_are_counted(#[case] objects: String, #[case] unchecked: usize) {
     assert_eq!(report(&objects, "").unchecked_selectors, unchecked);
 }

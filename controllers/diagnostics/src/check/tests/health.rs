@@ -59,7 +59,10 @@ const COPY: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addre
 #[case(COPY.replace("192.0.2.2", "192.0.2.3"), None)]
 #[case(COPY.replace("{port: 80}", "{name: other, port: 81}"), None)]
 #[case(ENDPOINTS.replace("uid: old", "uid: old, labels: {endpointslice.kubernetes.io/skip-mirror: 'true'}"), None)]
-fn an_unchecked_copy_of_a_checked_address_is_reported(#[case] other: String, #[case] expected: Option<&str>) {
+fn a_health_checked_address_that_is_also_published_without_a_check_is_reported(
+    #[case] other: String,
+    #[case] expected: Option<&str>,
+) {
     let found = report(&edited(&[&STORED.replace(SELECTOR, ""), SLICE, &other], &[]), "").findings;
     let mut messages =
         found.iter().filter(|one| one.code == "HealthCheckIneffective").map(|one| &one.message);

@@ -60,11 +60,11 @@ fn with_spec(app: &str, fields: &str) -> String {
     app.replace("spec: {selector: {app", &format!("spec: {{{fields}, selector: {{app"))
 }
 
-fn typo(app: &str) -> String {
+fn with_selector_typo(app: &str) -> String {
     app.replace("selector: {app: web", "selector: {app: wbe")
 }
 
-fn balancer(name: &str, address: &str) -> String {
+fn load_balancer_app(name: &str, address: &str) -> String {
     with_spec(&app(name), &format!("type: LoadBalancer, loadBalancerIP: {address}"))
 }
 
@@ -77,7 +77,7 @@ fn pool() -> String {
 }
 
 /// Only the Deployment has the namespace.
-fn split(app: &str) -> String {
+fn with_deployment_namespace(app: &str) -> String {
     app.replace("Deployment, metadata: {", "Deployment, metadata: {namespace: shop, ")
 }
 
@@ -103,7 +103,7 @@ fn relabeled() -> String {
 
 #[rstest]
 #[case::environments(
-    &[("dev/a", app("web")), ("prod/a", typo(&app("web"))), ("staging/a", app("web"))],
+    &[("dev/a", app("web")), ("prod/a", with_selector_typo(&app("web"))), ("staging/a", app("web"))],
     3, &["Problem NoPods prod/a", "Note DuplicateService staging/a"]
 )]
 #[case::nested_folders(
@@ -122,7 +122,7 @@ fn relabeled() -> String {
 )]
 #[case::capitalized_environments(&[("Dev/a", node_port("a")), ("PROD/a", node_port("b"))], 2, &[])]
 #[case::a_shared_workload(
-    &[("base/a", DEPLOYMENT.into()), ("dev/a", SERVICE.into()), ("prod/a", typo(SERVICE))],
+    &[("base/a", DEPLOYMENT.into()), ("dev/a", SERVICE.into()), ("prod/a", with_selector_typo(SERVICE))],
     2, &["Problem NoPods prod/a", "Note DuplicateService prod/a"]
 )]
 #[case::a_repeated_service(
@@ -130,7 +130,7 @@ fn relabeled() -> String {
     3, &["Note DuplicateService services"]
 )]
 #[case::a_correct_bundle_next_to_a_fault(
-    &[("install", app("web") + "\n" + &app("db")), ("k8s/db", app("db")), ("k8s/services", typo(SERVICE) + "\n" + &SERVICE.replace("web", "db")), ("k8s/web", DEPLOYMENT.into())],
+    &[("install", app("web") + "\n" + &app("db")), ("k8s/db", app("db")), ("k8s/services", with_selector_typo(SERVICE) + "\n" + &SERVICE.replace("web", "db")), ("k8s/web", DEPLOYMENT.into())],
     5, &["Problem NoPods k8s/services", "Note DuplicateService k8s/services", "Note DuplicateService k8s/services"]
 )]
 #[case::a_workload_with_its_own_service(
@@ -142,11 +142,11 @@ fn relabeled() -> String {
     3, &["Note DuplicateService 2/a"]
 )]
 #[case::addresses(
-    &[("a/k", balancer("a", "192.0.2.10")), ("b/k", balancer("b", "192.0.2.10")), ("c/k", balancer("c", "198.51.100.1")), ("infra/k", pool())],
+    &[("a/k", load_balancer_app("a", "192.0.2.10")), ("b/k", load_balancer_app("b", "192.0.2.10")), ("c/k", load_balancer_app("c", "198.51.100.1")), ("infra/k", pool())],
     3, &["Problem AddressNotAssigned b/k", "Warning AddressNotAssigned c/k"]
 )]
 #[case::addresses_in_the_second_environment(
-    &[("a/dev/k", app("a")), ("a/prod/k", balancer("a", "192.0.2.10")), ("b/prod/k", balancer("b", "192.0.2.10")), ("infra/k", pool())],
+    &[("a/dev/k", app("a")), ("a/prod/k", load_balancer_app("a", "192.0.2.10")), ("b/prod/k", load_balancer_app("b", "192.0.2.10")), ("infra/k", pool())],
     3, &["Problem AddressNotAssigned b/prod/k"]
 )]
 #[case::a_route(&[("edge/k", ingress("{name: web, port: {number: 81}}")), ("web/k", app("web"))], 1, &["Problem IngressPortMissing web/k"])]
@@ -172,11 +172,11 @@ fn relabeled() -> String {
     &[("./argo", application().replace("shop}}", "default}}")), ("./web/k", app("web") + "\n" + &policy("[]"))],
     1, &["Note NetworkPolicyBlocks ./web/k"]
 )]
-#[case::a_fault_in_a_base(&[("dev/k", typo(&app("web"))), ("prod/k", typo(&app("web")))], 2, &["Problem NoPods dev/k"])]
-#[case::argo_cd(&[("./argo", application()), ("./apps/shop/k", split(&app("web")))], 1, &[])]
-#[case::flux(&[("/r/flux", flux()), ("/r/apps/shop/k", split(&typo(&app("web"))))], 1, &["Problem NoPods /r/apps/shop/k"])]
-#[case::an_omitted_namespace(&[("shop/a", split(&app("web")))], 1, &["Note NamespaceOmitted shop/a"])]
-#[case::an_omitted_namespace_in_another_folder(&[("a/a", SERVICE.into()), ("b/a", split(DEPLOYMENT))], 1, &["Note NoPods a/a"])]
+#[case::a_fault_in_a_base(&[("dev/k", with_selector_typo(&app("web"))), ("prod/k", with_selector_typo(&app("web")))], 2, &["Problem NoPods dev/k"])]
+#[case::argo_cd(&[("./argo", application()), ("./apps/shop/k", with_deployment_namespace(&app("web")))], 1, &[])]
+#[case::flux(&[("/r/flux", flux()), ("/r/apps/shop/k", with_deployment_namespace(&with_selector_typo(&app("web"))))], 1, &["Problem NoPods /r/apps/shop/k"])]
+#[case::an_omitted_namespace(&[("shop/a", with_deployment_namespace(&app("web")))], 1, &["Note NamespaceOmitted shop/a"])]
+#[case::an_omitted_namespace_in_another_folder(&[("a/a", SERVICE.into()), ("b/a", with_deployment_namespace(DEPLOYMENT))], 1, &["Note NoPods a/a"])]
 fn references_are_resolved_according_to_the_repository_layout(
     #[case] files: Files<'_>,
     #[case] services: usize,
@@ -205,7 +205,7 @@ fn the_number_of_objects_in_all_sets_grows_linearly() {
 }
 
 #[rstest]
-fn a_shared_service_names_the_broken_environment(#[values(0, 1, 11)] broken: usize) {
+fn the_finding_for_a_shared_service_identifies_the_broken_environment(#[values(0, 1, 11)] broken: usize) {
     let names: Vec<String> = (0..12).map(|number| format!("envs/{number}/a")).collect();
     let mut files: Vec<_> = names.iter().map(|name| (name.as_str(), DEPLOYMENT.to_owned())).collect();
     files[broken].1 = DEPLOYMENT.replace("app: web", "app: wbe");

@@ -78,7 +78,7 @@ fn report(objects: &str, changes: &str) -> CheckReport {
     check(&input(Subject::All, objects, changes).finish(0), &Scope::default(), &Question::default())
 }
 
-fn of_web(report: &CheckReport) -> Vec<&String> {
+fn messages_about_web(report: &CheckReport) -> Vec<&String> {
     let of_service = report
         .findings
         .iter()
@@ -111,12 +111,15 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
         .filter(|found| found.reason != Code::NetworkPolicyRestricts.name())
         .map(|found| &found.message)
         .collect();
-    assert_eq!(explained, of_web(&report));
+    assert_eq!(explained, messages_about_web(&report));
     let simulator = Simulator::with_input(input(Subject::All, objects, changes), Vec::new(), 100);
     // The simulated controllers bring the Endpoints object up to date.
     let mut remaining = report.clone();
     remaining.findings.retain(|found| found.code != "EndpointsDiffer");
-    assert_eq!(of_web(&simulator.run_and_check(&ServiceFilter::default(), 0, &|| {}).1), of_web(&remaining));
+    assert_eq!(
+        messages_about_web(&simulator.run_and_check(&ServiceFilter::default(), 0, &|| {}).1),
+        messages_about_web(&remaining)
+    );
 }
 
 #[rstest]
@@ -292,7 +295,7 @@ fn manual_endpoints_need_the_port_names_of_the_service() {
 }
 
 #[test]
-fn host_names_and_repeated_port_names_are_checked() {
+fn unpublished_hostnames_and_duplicate_port_names_are_reported() {
     let headless = SERVICE.replace("ports", "clusterIP: None, ports");
     let set = |service: &str| {
         DEPLOYMENT
@@ -354,12 +357,19 @@ fn advice_is_given_on_request() {
 
 #[test]
 fn simulate_starts_each_workload_and_plans_nothing_for_a_rejected_service() {
-    let fixed = |name: &str| {
+    let with_fixed_node_port = |name: &str| {
         other_service("type: NodePort, ports: [{port: 80, nodePort: 30080}]").replace("other", name)
     };
     let bare_pod = "{apiVersion: v1, kind: Pod, metadata: {name: bare, labels: {app: web}}}";
     let headless = other_service("clusterIP: None");
-    let manifests = [&fixed("z-first"), &fixed("a-second"), &headless, DEPLOYMENT, bare_pod].join("\n");
+    let manifests = [
+        &with_fixed_node_port("z-first"),
+        &with_fixed_node_port("a-second"),
+        &headless,
+        DEPLOYMENT,
+        bare_pod,
+    ]
+    .join("\n");
     let unrelated = POD.replace("web", "db");
     for (objects, changes) in [(&*format!("{unrelated}\n{manifests}"), ""), (&unrelated, &manifests)] {
         let simulation = Simulator::with_input(input(Subject::All, objects, changes), Vec::new(), 100)

@@ -16,21 +16,21 @@ const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addr
 const UNREACHABLE: &str = "KubeletReady, status: \"True\" => NodeStatusUnknown, status: Unknown";
 const NOT_READY: &str = "KubeletReady, status: \"True\" => KubeletNotReady, status: 'False'";
 /// The conditions of a formerly ready pod after the node lifecycle controller has marked it as not ready.
-const MARKED: &str = "'True'}] => 'False'}, {type: ContainersReady, status: 'True'}]";
+const MARKED_NOT_READY: &str = "'True'}] => 'False'}, {type: ContainersReady, status: 'True'}]";
 const CRASHING: &str =
     "'True'}] => 'False'}], containerStatuses: [{name: c, state: {waiting: {reason: Error}}}]";
 const EVICTED: &str = "uid: p => uid: p, deletionTimestamp: '2026-01-01T00:00:00Z'";
-const PUBLISHED: &str = "type: NodePort => type: NodePort, publishNotReadyAddresses: true";
+const PUBLISH_NOT_READY: &str = "type: NodePort => type: NodePort, publishNotReadyAddresses: true";
 
 #[rstest]
-#[case(&[UNREACHABLE, MARKED], "Problem NoReadyEndpoint: not ready: its node n1 is not ready (Ready is Unknown: NodeStatusUnknown).")]
+#[case(&[UNREACHABLE, MARKED_NOT_READY], "Problem NoReadyEndpoint: not ready: its node n1 is not ready (Ready is Unknown: NodeStatusUnknown).")]
 #[case(&[NOT_READY, CRASHING], "Problem NoReadyEndpoint: (Ready is False: KubeletNotReady); last reported: Error in container c.")]
-#[case(&[UNREACHABLE, MARKED, EVICTED], "Problem NoReadyEndpoint: terminating; its node n1 is not ready")]
-#[case(&[UNREACHABLE, MARKED, "podIP: 10.1.0.1,  => "], "Problem NoReadyEndpoint: no IP address yet; its node n1")]
-#[case(&[UNREACHABLE, MARKED, "{nodeName => {readinessGates: [{conditionType: a}], nodeName"], "Problem NoReadyEndpoint: its node n1")]
+#[case(&[UNREACHABLE, MARKED_NOT_READY, EVICTED], "Problem NoReadyEndpoint: terminating; its node n1 is not ready")]
+#[case(&[UNREACHABLE, MARKED_NOT_READY, "podIP: 10.1.0.1,  => "], "Problem NoReadyEndpoint: no IP address yet; its node n1")]
+#[case(&[UNREACHABLE, MARKED_NOT_READY, "{nodeName => {readinessGates: [{conditionType: a}], nodeName"], "Problem NoReadyEndpoint: its node n1")]
 #[case(&[UNREACHABLE], "Warning NodeNotReady: 1 ready endpoint (web-5d-x) may be lost: node n1 is not ready")]
 #[case(&[NOT_READY], "Warning NodeNotReady: Ready is False")]
-#[case(&[UNREACHABLE, MARKED, PUBLISHED], "Warning NodeNotReady: web-5d-x")]
+#[case(&[UNREACHABLE, MARKED_NOT_READY, PUBLISH_NOT_READY], "Warning NodeNotReady: web-5d-x")]
 fn a_failed_node_is_named_as_the_cause(#[case] edits: &[&str], #[case] expected: &str) {
     let objects = edited(&[STORED, POD, NODE], edits);
     assert_first(&objects, "", expected);
@@ -46,10 +46,10 @@ fn a_failed_node_is_named_as_the_cause(#[case] edits: &[&str], #[case] expected:
 #[rstest]
 #[case::ready(&[STORED, POD, NODE], &[], "")]
 #[case::without_a_condition(&[STORED, POD, NODE], &[UNREACHABLE, "Ready, reason => DiskPressure, reason"], "")]
-#[case::recovered(&[STORED, POD, NODE], &[MARKED], "Problem NoReadyEndpoint: its node probably is or was not ready")]
-#[case::not_read(&[STORED, POD], &[MARKED], "Problem NoReadyEndpoint: its node probably is or was not ready")]
+#[case::recovered(&[STORED, POD, NODE], &[MARKED_NOT_READY], "Problem NoReadyEndpoint: its node probably is or was not ready")]
+#[case::not_read(&[STORED, POD], &[MARKED_NOT_READY], "Problem NoReadyEndpoint: its node probably is or was not ready")]
 #[case::predicted_pods(&[SERVICE, DEPLOYMENT, NODE], &[UNREACHABLE, "Deployment => DaemonSet"], "")]
-fn a_node_is_not_named_without_evidence(
+fn a_node_is_not_reported_as_the_cause_without_evidence(
     #[case] objects: &[&str],
     #[case] edits: &[&str],
     #[case] expected: &str,
@@ -85,7 +85,7 @@ fn an_overlapping_service_cidr_is_reported(#[case] edits: &[&str], #[case] expec
 }
 
 #[test]
-fn an_overlap_is_reported_in_one_namespace_only_for_a_manifest() {
+fn a_namespaced_check_reports_an_overlap_only_if_the_service_cidr_is_a_manifest() {
     let cluster = edited(&[STORED, POD, NODE], &[IN_RANGE]);
     let scope = Scope { namespace: Some("default".to_owned()), ..Scope::default() };
     let findings = |objects: &str, changes: &str| {

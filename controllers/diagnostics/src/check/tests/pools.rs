@@ -23,7 +23,7 @@ fn manifests(others: &[&str], edits: &[&str]) -> String {
     edited(&[&service, DEPLOYMENT, &others.join("\n")], edits)
 }
 
-fn rival() -> String {
+fn second_load_balancer() -> String {
     other_service("type: LoadBalancer, ports: [{port: 80}]")
 }
 
@@ -47,7 +47,7 @@ fn cluster(address: &str, conditions: &[&str]) -> String {
 #[rstest]
 #[case("", manifests(&[], &[]))]
 #[case("", manifests(&[L2], &["LoadBalancer => LoadBalancer, loadBalancerIP: 192.0.2.1"]))]
-#[case("", manifests(&[METALLB, L2, NODE, &rival()], &[]))]
+#[case("", manifests(&[METALLB, L2, NODE, &second_load_balancer()], &[]))]
 #[case("", manifests(&[METALLB, L2], &["L2Adv => BGPAdv"]))]
 #[case("", manifests(&[&pool("['fd00::/120']")], &["LoadBalancer, s => LoadBalancer, loadBalancerClass: example.com/x, s"]))]
 #[case("", manifests(&[L2], &["l2} => l2}, spec: {interfaces: eth0}"]))]
@@ -61,12 +61,12 @@ fn cluster(address: &str, conditions: &[&str]) -> String {
 #[case("Warning PoolOverlaps: IPAddressPool lan", manifests(&[&pool("[192.0.2.8/29]"), METALLB, L2], &[]))]
 #[case("Warning PoolOverlaps: Node n1", manifests(&[&pool("[192.0.2.0/29]"), NODE], &[]))]
 #[case("Warning PoolOverlaps: ServiceCIDR", manifests(&[&pool("[10.96.0.0/15]"), CIDR], &[]))]
-#[case("Problem AddressNotAssigned: PoolFull", manifests(&[&pool("[192.0.2.9]"), &rival()], &[]))]
+#[case("Problem AddressNotAssigned: PoolFull", manifests(&[&pool("[192.0.2.9]"), &second_load_balancer()], &[]))]
 #[case("Problem AddressNotAssigned: InvalidRequest", manifests(&[METALLB, L2], &["{name: web}, spec: {type => {name: web, annotations: {metallb.io/loadBalancerIPs: x}}, spec: {type"]))]
-#[case("Problem AddressNotAssigned: both use port 80/TCP", manifests(&[METALLB, L2, &rival()], &[&format!("}}, spec: {{type => , {SHARED}}}, spec: {{type"), &format!("other}} => other, {SHARED}}}")]))]
+#[case("Problem AddressNotAssigned: both use port 80/TCP", manifests(&[METALLB, L2, &second_load_balancer()], &[&format!("}}, spec: {{type => , {SHARED}}}, spec: {{type"), &format!("other}} => other, {SHARED}}}")]))]
 #[case("Warning AddressNotAssigned: in no pool", manifests(&[METALLB, L2], &["LoadBalancer => LoadBalancer, loadBalancerIP: 192.0.2.1"]))]
 #[case("Warning AddressNotAnnounced: pool's addresses", edited(&[SERVICE, DEPLOYMENT, METALLB], &[]))]
-fn manifests_are_planned(#[case] expected: &str, #[case] objects: String) {
+fn load_balancer_manifests_are_checked_against_the_pools(#[case] expected: &str, #[case] objects: String) {
     assert_first(&objects, "", expected);
 }
 
@@ -101,14 +101,14 @@ fn case_14_explain_names_a_missing_advertisement_or_the_exclusion_of_every_node(
 #[case("Problem AddressNotAnnounced: about NoInterface", cluster("192.0.2.10", &[ASSIGNED, "Announced False NoInterface"]))]
 #[case("Problem AddressNotAssigned: about PoolFull", cluster("", &["AddressAssigned False PoolFull"]))]
 #[case("Warning AddressDisputed: about OtherController", cluster("203.0.113.1", &["AddressAssigned False OtherController"]))]
-fn the_conditions_of_a_stored_service_are_the_evidence(#[case] expected: &str, #[case] objects: String) {
+fn findings_for_a_stored_service_come_from_its_conditions(#[case] expected: &str, #[case] objects: String) {
     assert_first(&objects, "", expected);
 }
 
 #[rstest]
 #[case::current("about Announced", "Warning AddressNotAnnounced: may get no response: about Announced")]
 #[case::ended("about an earlier fault", "")]
-fn the_warning_of_an_announcer_counts_while_the_condition_repeats_it(
+fn an_announcer_warning_is_reported_only_while_the_condition_has_the_same_message(
     #[case] message: &str,
     #[case] expected: &str,
 ) {
@@ -136,7 +136,8 @@ fn changes_are_planned_around_the_addresses_in_use() {
 
 #[test]
 fn an_incomplete_list_of_pools_produces_no_findings() {
-    let mut input = input(Subject::All, &manifests(&[METALLB, &rival()], &["-192.0.2.11 => "]), "");
+    let mut input =
+        input(Subject::All, &manifests(&[METALLB, &second_load_balancer()], &["-192.0.2.11 => "]), "");
     input.miss_pools();
     let report = check(&input.finish(0), &Scope::default(), &Question::default());
     assert!(report.findings.is_empty(), "{report:?}");
@@ -209,7 +210,7 @@ fn a_new_service_pool_affects_the_services_that_would_violate_it() {
     assert_eq!((report.findings[0].code, report.unchecked_selectors), ("OutsidePool", 0));
 }
 
-const WITHHOLDING: &str = "exclusive: true, coolDownSeconds: 600, nodePorts: [{firstPort: 31000, lastPort: 31099}], reservations: [\
+const RESERVATIONS_AND_COOL_DOWNS: &str = "exclusive: true, coolDownSeconds: 600, nodePorts: [{firstPort: 31000, lastPort: 31099}], reservations: [\
     {address: 10.96.16.5, namespace: shop, name: till}, {nodePort: 31005, namespace: shop, name: till}, \
     {address: 10.96.16.6, namespace: shop, name: old, until: '1970-01-01T00:00:01Z'}]}, status: {coolingDown: [\
     {value: 10.96.16.7, service: shop/gone, since: 900}, {value: 10.96.16.8, since: 1}, {value: '31007', since: 900}]";
@@ -225,7 +226,7 @@ const WITHHOLDING: &str = "exclusive: true, coolDownSeconds: 600, nodePorts: [{f
 #[case("10.96.0.0", Holding::Unavailable, "Choose another")]
 #[case("192.0.2.1", Holding::Unavailable, "an address of Node n1")]
 fn an_unused_value_is_not_always_free(#[case] value: &str, #[case] holding: Holding, #[case] words: &str) {
-    let objects = [STORED, CIDR, NODE, &service_pool(WITHHOLDING)].join("\n");
+    let objects = [STORED, CIDR, NODE, &service_pool(RESERVATIONS_AND_COOL_DOWNS)].join("\n");
     let snapshot = input(Subject::All, &objects, "").finish(1000);
     let (found, text) = if let Ok(port) = value.parse() {
         let port = explain::node_port(&snapshot, port);
@@ -255,7 +256,7 @@ fn an_unused_value_is_not_always_free(#[case] value: &str, #[case] holding: Hold
     "Upper",
     "in ServicePool other, within ServiceCIDR kubernetes; reserved for Service default/web"
 )]
-fn the_origin_of_a_pools_value_has_its_band_and_reservation(
+fn the_origin_of_an_address_in_a_pool_includes_its_band_and_reservation(
     #[case] addresses: &str,
     #[case] fields: &str,
     #[case] band: &str,
@@ -277,14 +278,18 @@ fn a_pool_report_counts_manifests_reservations_and_cool_downs() {
         "status": {"coolingDown": [{"value": "192.0.2.2", "service": "a/c", "since": 900}]}});
     let mut pools = explain::pools::PoolObjects::default();
     pools.add("LoadBalancerPool", pool.to_string().as_bytes()).unwrap();
-    let report = pools.report(&[], &[serde_saphyr::from_str(&rival()).unwrap()], 1000).remove(0);
+    let report =
+        pools.report(&[], &[serde_saphyr::from_str(&second_load_balancer()).unwrap()], 1000).remove(0);
     assert_eq!((report.v4.unwrap().used, report.reserved, report.cooling_down), (1, 1, 1));
 }
 
 #[rstest]
 #[case("Debian", Some("AddressNotAnnounced"))]
 #[case("simulated", None)]
-fn the_condition_is_not_trusted_without_an_announcer(#[case] image: &str, #[case] code: Option<&str>) {
+fn the_announced_condition_is_not_trusted_if_no_announcer_runs(
+    #[case] image: &str,
+    #[case] code: Option<&str>,
+) {
     let node = NODE.replace("status: {", &format!("status: {{nodeInfo: {{osImage: {image}}}, "));
     let objects = [cluster("192.0.2.10", &[ASSIGNED, "Announced True Announced"]), node].join("\n");
     let mut input = input(Subject::All, &objects, "");
@@ -294,7 +299,7 @@ fn the_condition_is_not_trusted_without_an_announcer(#[case] image: &str, #[case
 }
 
 #[test]
-fn the_nodes_that_a_label_excludes_are_named() {
+fn the_finding_lists_nodes_with_the_exclude_from_load_balancers_label() {
     let node = NODE.replace("rack", "node.kubernetes.io/exclude-from-external-load-balancers");
     let objects = [cluster("192.0.2.10", &[ASSIGNED, "Announced False NoLocalEndpoint"]), node].join("\n");
     assert_first(&objects, "", "Problem AddressNotAnnounced: without --ignore-exclude-lb: n1");

@@ -32,7 +32,7 @@ struct Manifest {
 }
 
 /// The code of each finding, and the name of its object.
-type Found = BTreeSet<(&'static str, String)>;
+type FindingSet = BTreeSet<(&'static str, String)>;
 
 /// The objects of an application, each with its environment if it has one, and the code of its fault.
 fn application(name: &str, fault: Fault) -> (Vec<(Option<&'static str>, String)>, Option<&'static str>) {
@@ -76,12 +76,12 @@ fn application(name: &str, fault: Fault) -> (Vec<(Option<&'static str>, String)>
     (all.map(|(environment, text)| (environment, text.replace("web", name))).collect(), code)
 }
 
-fn place() -> impl Strategy<Value = (&'static str, usize)> {
+fn file_location() -> impl Strategy<Value = (&'static str, usize)> {
     (select(FOLDERS.to_vec()), 0..3_usize)
 }
 
 /// Applications that are scattered over files, and the findings that their faults must give.
-fn repository() -> impl Strategy<Value = (Vec<Manifest>, Found)> {
+fn repository() -> impl Strategy<Value = (Vec<Manifest>, FindingSet)> {
     let fault = select(vec![
         Fault::None,
         Fault::Selector,
@@ -93,23 +93,25 @@ fn repository() -> impl Strategy<Value = (Vec<Manifest>, Found)> {
         Fault::DevLabels,
         Fault::ProdLabels,
     ]);
-    prop::collection::vec((fault, prop::collection::vec(place(), 5)), NAMES.len()).prop_map(|applications| {
-        let (mut manifests, mut expected) = (Vec::new(), Found::new());
-        if applications.iter().filter(|(fault, _)| *fault == Fault::NodePort).count() > 1 {
-            expected.insert(("Rejected", String::new()));
-        }
-        for (name, (fault, places)) in NAMES.into_iter().zip(applications) {
-            let (objects, code) = application(name, fault);
-            expected.extend(code.map(|code| (code, name.to_owned())));
-            for ((environment, text), (folder, file)) in objects.into_iter().zip(places) {
-                manifests.push(Manifest { folder: environment.unwrap_or(folder).to_owned(), file, text });
+    prop::collection::vec((fault, prop::collection::vec(file_location(), 5)), NAMES.len()).prop_map(
+        |applications| {
+            let (mut manifests, mut expected) = (Vec::new(), FindingSet::new());
+            if applications.iter().filter(|(fault, _)| *fault == Fault::NodePort).count() > 1 {
+                expected.insert(("Rejected", String::new()));
             }
-        }
-        (manifests, expected)
-    })
+            for (name, (fault, places)) in NAMES.into_iter().zip(applications) {
+                let (objects, code) = application(name, fault);
+                expected.extend(code.map(|code| (code, name.to_owned())));
+                for ((environment, text), (folder, file)) in objects.into_iter().zip(places) {
+                    manifests.push(Manifest { folder: environment.unwrap_or(folder).to_owned(), file, text });
+                }
+            }
+            (manifests, expected)
+        },
+    )
 }
 
-fn found(manifests: &[Manifest]) -> Found {
+fn findings_of(manifests: &[Manifest]) -> FindingSet {
     let mut files: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for Manifest { folder, file, text } in manifests {
         files.entry(format!("{folder}/{file}")).or_default().push(text);
@@ -129,11 +131,11 @@ proptest! {
 
     #[test]
     fn reordering_folders_does_not_change_the_findings((mut manifests, expected) in repository(), prefixes in any::<[u8; 26]>()) {
-        prop_assert_eq!(&found(&manifests), &expected);
+        prop_assert_eq!(&findings_of(&manifests), &expected);
         for manifest in &mut manifests {
             manifest.folder = format!("{}-{}", prefixes[usize::from(manifest.folder.as_bytes()[0] - b'a')], manifest.folder);
         }
-        prop_assert_eq!(found(&manifests), expected);
+        prop_assert_eq!(findings_of(&manifests), expected);
     }
 
     #[test]
@@ -141,13 +143,13 @@ proptest! {
         for (position, manifest) in manifests.iter_mut().enumerate() {
             manifest.file = if is_split { position } else { 0 };
         }
-        prop_assert_eq!(found(&manifests), expected);
+        prop_assert_eq!(findings_of(&manifests), expected);
     }
 
     #[test]
     fn repeating_identical_objects_does_not_change_the_findings(
         (mut manifests, expected) in repository(),
-        copies in prop::collection::vec((any::<Index>(), place()), 1..6),
+        copies in prop::collection::vec((any::<Index>(), file_location()), 1..6),
     ) {
         for (original, (folder, file)) in copies {
             let mut copy = Manifest { file, ..original.get(&manifests).clone() };
@@ -157,18 +159,18 @@ proptest! {
             }
             manifests.push(copy);
         }
-        prop_assert_eq!(found(&manifests), expected);
+        prop_assert_eq!(findings_of(&manifests), expected);
     }
 
     #[test]
     fn adding_an_unrelated_application_does_not_change_the_findings(
         (mut manifests, expected) in repository(),
-        places in prop::collection::vec(place(), 1..4),
+        places in prop::collection::vec(file_location(), 1..4),
     ) {
         for (version, (folder, file)) in places.into_iter().enumerate() {
             let text = app("unrelated").replace("app: unrelated", &format!("app: version-{version}"));
             manifests.push(Manifest { folder: folder.to_owned(), file, text });
         }
-        prop_assert_eq!(found(&manifests), expected);
+        prop_assert_eq!(findings_of(&manifests), expected);
     }
 }

@@ -120,7 +120,7 @@ impl Evidence<'_> {
         if let Some(installer) = self.installer() {
             return Some(format!("{installer} installs objects that are not in the input"));
         }
-        if self.is_complete() { None } else { self.gap(fit) }
+        if self.is_complete() { None } else { self.uncovered_part(fit) }
     }
 
     fn namespace(&self) -> &str {
@@ -205,7 +205,7 @@ impl Evidence<'_> {
     }
 
     /// Describes a part of the cluster that these files evidently do not cover.
-    fn gap(&self, fit: Fit) -> Option<String> {
+    fn uncovered_part(&self, fit: Fit) -> Option<String> {
         let related = &self.snapshot.related;
         if let Absent::Service { namespace, closest: Some(closest), .. } = self.absent
             && closest.0 != namespace

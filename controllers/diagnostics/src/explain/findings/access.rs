@@ -126,7 +126,7 @@ pub(super) fn references(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         findings.extend(backend_protocol(case, name, reference));
         let available =
             || listed(ports().map(|port| format_port(&port.name, &port.port.to_string(), &port.protocol)));
-        let wanted = match &reference.port {
+        let referenced_port = match &reference.port {
             // The Ingress and Gateway APIs require a port. Istio and Traefik can infer it.
             None if from.kind == "Ingress"
                 || (from.kind.ends_with("Route") && from.kind != "IngressRoute") =>
@@ -143,13 +143,13 @@ pub(super) fn references(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             _ => continue,
         };
         let message = format!(
-            "{} {name} routes to port {wanted}, which is not a port of the Service ({}).",
+            "{} {name} routes to port {referenced_port}, which is not a port of the Service ({}).",
             from.kind,
             available()
         );
         // Some Ingress controllers also accept the target port.
         let is_target =
-            from.kind == "Ingress" && ports().any(|port| port.target_port.as_ref() == Some(&wanted));
+            from.kind == "Ingress" && ports().any(|port| port.target_port.as_ref() == Some(&referenced_port));
         let code = Code::IngressPortMissing;
         findings.push(if is_target {
             code.warning(message + " It is the target port, which only some Ingress controllers accept.")
@@ -164,7 +164,7 @@ fn openshift_route(case: &Case<'_, '_>, route: &str, reference: &Reference) -> O
     let ports = &case.service.ports;
     let targets =
         || case.applications.iter().flat_map(|app| ports.iter().filter_map(|port| app.target(port)));
-    let wanted = match reference.port.as_ref()? {
+    let referenced_port = match reference.port.as_ref()? {
         IntOrText::Text(name) if !ports.iter().any(|port| *port.name == **name) => name.clone(),
         IntOrText::Int(number)
             if targets().next().is_some() && !targets().any(|target| i32::from(target) == *number) =>
@@ -176,15 +176,15 @@ fn openshift_route(case: &Case<'_, '_>, route: &str, reference: &Reference) -> O
     let names = ports.iter().map(|port| port.name.to_string()).filter(|name| !name.is_empty());
     let available = listed(names.chain(targets().map(|target| target.to_string())));
     let message = format!(
-        "Route {route} routes to port {wanted}, which is neither the name nor the target of a Service port ({available})."
+        "Route {route} routes to port {referenced_port}, which is neither the name nor the target of a Service port ({available})."
     );
     Some(Code::IngressPortMissing.problem(message).with_fix(Fix::RoutePort))
 }
 
 fn backend_protocol(case: &Case<'_, '_>, ingress: &str, reference: &Reference) -> Option<Finding> {
-    let (tls, wanted) = (reference.tls?, reference.port.as_ref()?);
+    let (tls, referenced_port) = (reference.tls?, reference.port.as_ref()?);
     let (port, _) =
-        case.service.ports.iter().zip(&case.explanation.ports).find(|(_, port)| match wanted {
+        case.service.ports.iter().zip(&case.explanation.ports).find(|(_, port)| match referenced_port {
             IntOrText::Int(number) => port.port == *number,
             IntOrText::Text(name) => port.name == *name,
         })?;

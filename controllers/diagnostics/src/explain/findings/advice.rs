@@ -26,7 +26,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         );
     }
     for app in &case.applications {
-        workload(case, app, findings);
+        check_workload(case, app, findings);
     }
     let Some(group) = case.backends.first() else { return };
     for port in &case.service.ports {
@@ -46,7 +46,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     }
 }
 
-fn workload(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut Vec<Finding>) {
+fn check_workload(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut Vec<Finding>) {
     let (name, containers) = (app.name(), &app.profile.containers);
     let lacks = |probe: &str| !containers.iter().any(|container| container.has_probe(probe));
     if lacks("readinessProbe") {

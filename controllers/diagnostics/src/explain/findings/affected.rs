@@ -26,7 +26,7 @@ impl<'a> Lookup<'a> {
             .map(|((namespace, _), policy)| (namespace, &policy.selector))
             .chain(related.replaced_policies.iter().map(|(namespace, selector)| (namespace, selector)))
             .collect();
-        let is_touched = |app: &Application<'_>| {
+        let is_affected = |app: &Application<'_>| {
             let namespace: &str = app.namespace;
             workloads.contains(&(namespace, app.workload()))
                 || policies.iter().any(|(policy_namespace, selector)| {
@@ -40,15 +40,15 @@ impl<'a> Lookup<'a> {
         };
 
         let mut keys = HashSet::default();
-        for app in self.applications.iter().filter(|app| is_touched(app)) {
+        for app in self.applications.iter().filter(|app| is_affected(app)) {
             keys.extend(self.services_of(app));
         }
-        let called =
-            self.clients.iter().filter(|(_, clients)| clients.iter().any(|client| is_touched(&client.app)));
-        keys.extend(called.map(|(key, _)| *key));
-        let routed =
+        let with_affected_clients =
+            self.clients.iter().filter(|(_, clients)| clients.iter().any(|client| is_affected(&client.app)));
+        keys.extend(with_affected_clients.map(|(key, _)| *key));
+        let referenced_by_manifests =
             self.references.iter().filter(|(_, all)| all.iter().any(|(id, _)| related.is_from_file(id)));
-        keys.extend(routed.map(|(key, _)| *key));
+        keys.extend(referenced_by_manifests.map(|(key, _)| *key));
         for (_, monitor) in related.monitors.iter().filter(|(id, _)| related.is_from_file(id)) {
             let monitored = self.snapshot.services.iter().filter(|(key, service)| {
                 monitor.namespaces.contains(&key.0)
