@@ -75,7 +75,7 @@ pub(super) fn describe(
     if let (Some(subsets), Some(planned), true) =
         (subsets, planned, desired.is_some() && snapshot.knows(Kind::EndpointSlice))
     {
-        compare(&mut summary, service, subsets, planned);
+        compare_with_slices(&mut summary, service, subsets, planned);
     }
     summary
 }
@@ -229,7 +229,12 @@ fn describe_manual(
 }
 
 /// Records the addresses that are only in the slices, and those that are only in the `Endpoints` object.
-fn compare(summary: &mut EndpointsFacts, service: &Service, subsets: &[Subset], planned: &Planned) {
+fn compare_with_slices(
+    summary: &mut EndpointsFacts,
+    service: &Service,
+    subsets: &[Subset],
+    planned: &Planned,
+) {
     let family = verdict::endpoints_family(service);
     let addresses = subsets.iter().flat_map(|subset| subset.ready.iter().chain(&subset.not_ready));
     let in_endpoints: BTreeSet<String> = addresses.map(|address| address.ip.to_string()).collect();
@@ -237,11 +242,11 @@ fn compare(summary: &mut EndpointsFacts, service: &Service, subsets: &[Subset], 
     let endpoints = slices.filter(|slice| slice.family == family).flat_map(|slice| slice.endpoints.iter());
     let in_slices: BTreeSet<String> =
         endpoints.flat_map(|endpoint| &endpoint.addresses).map(ToString::to_string).collect();
-    summary.only_in_slices = first(in_slices.difference(&in_endpoints));
-    summary.only_in_endpoints = first(in_endpoints.difference(&in_slices));
+    summary.only_in_slices = truncated_list(in_slices.difference(&in_endpoints));
+    summary.only_in_endpoints = truncated_list(in_endpoints.difference(&in_slices));
 }
 
-fn first<'a>(all: impl Iterator<Item = &'a String> + Clone) -> Many<String> {
+fn truncated_list<'a>(all: impl Iterator<Item = &'a String> + Clone) -> Many<String> {
     Many { count: all.clone().count(), first: all.take(MAX_LISTED).cloned().collect() }
 }
 

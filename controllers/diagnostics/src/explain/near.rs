@@ -20,18 +20,18 @@ const MAX_EDIT_DISTANCE: usize = 2;
 
 /// Returns the pods that a Service nearly selects. Other namespaces are searched only if the Service selects no pod in its own namespace,
 /// because the same labels are often used in many namespaces.
-pub(super) fn near_misses(index: &Index, home: &str, name: &str) -> Vec<NearMiss> {
-    let service = index.service(home, name).filter(|service| !service.external_name);
+pub(super) fn near_misses(index: &Index, service_namespace: &str, name: &str) -> Vec<NearMiss> {
+    let service = index.service(service_namespace, name).filter(|service| !service.external_name);
     let Some(selector) = service.and_then(|service| service.selector.as_ref()) else { return Vec::new() };
-    let has_pods = index.pods_of(home, name) > 0;
+    let has_pods = index.pods_of(service_namespace, name) > 0;
     let mut groups: BTreeMap<(&str, Option<Difference>), Many<String>> = BTreeMap::new();
     for (namespace, space) in
-        index.namespaces.iter().filter(|(namespace, _)| !has_pods || ***namespace == *home)
+        index.namespaces.iter().filter(|(namespace, _)| !has_pods || ***namespace == *service_namespace)
     {
         for (labels, pods) in space.pods.by_labels() {
-            let is_home = **namespace == *home;
-            let difference = if is_home { single_difference(selector, labels) } else { None };
-            if difference.is_some() || (!is_home && labels.contain_all(selector)) {
+            let is_same_namespace = **namespace == *service_namespace;
+            let difference = if is_same_namespace { single_difference(selector, labels) } else { None };
+            if difference.is_some() || (!is_same_namespace && labels.contain_all(selector)) {
                 let group = groups.entry((&**namespace, difference)).or_default();
                 group.count += pods.len();
                 group.first.extend(pods.take(MAX_NAMED).map(|pod| pod.name.to_string()));
@@ -103,9 +103,9 @@ fn is_likely_mistake(key: &str, wanted: &str, actual: Option<&(Text, Text)>) -> 
 pub(super) fn near_names<'a>(name: &str, all: impl Iterator<Item = &'a str>) -> Vec<String> {
     let max_distance = (name.len() / 3).clamp(1, 4);
     let distance = |other: &str| {
-        let part = other.contains(name) || (name.contains(other) && other.len() > 2);
+        let is_substring = other.contains(name) || (name.contains(other) && other.len() > 2);
         let distance = damerau_levenshtein(name, other);
-        if part { distance.min(1) } else { distance }
+        if is_substring { distance.min(1) } else { distance }
     };
     let mut near: Vec<(usize, &str)> =
         all.map(|other| (distance(other), other)).filter(|(distance, _)| *distance <= max_distance).collect();

@@ -69,7 +69,7 @@ impl Node {
     /// Whether the Node accepts new pods: it has not failed, is not cordoned, and has none of Kubernetes' own taints, such as the taint of
     /// control plane nodes.
     pub(crate) fn is_schedulable(&self) -> bool {
-        let repels = |taint: &Taint| {
+        let blocks_scheduling = |taint: &Taint| {
             taint.effect != "PreferNoSchedule"
                 && matches!(
                     taint.key.split_once('/'),
@@ -78,7 +78,7 @@ impl Node {
         };
         self.failed_condition().is_none()
             && self.spec.unschedulable != Some(true)
-            && !self.spec.taints.iter().flatten().any(repels)
+            && !self.spec.taints.iter().flatten().any(blocks_scheduling)
     }
 
     /// Whether the Node is a simulated node of a lab cluster.

@@ -66,10 +66,10 @@ impl Operators {
     /// The kind and name of the resource that is the most likely source of pods with these labels.
     pub(crate) fn of_pods(&self, namespace: &str, labels: &[(&str, &str)]) -> Option<String> {
         let resources = self.resources.get(namespace)?.iter().rev();
-        let related = resources.map(|resource| (resource.relations(labels), resource));
+        let related = resources.map(|resource| (resource.match_score(labels), resource));
         let (_, best) = related
-            .filter(|(relations, _)| *relations > 0)
-            .max_by_key(|(relations, resource)| (*relations, resource.has_pods))?;
+            .filter(|(match_score, _)| *match_score > 0)
+            .max_by_key(|(match_score, resource)| (*match_score, resource.has_pods))?;
         Some(format!("{} {}", best.kind, best.name))
     }
 
@@ -97,21 +97,21 @@ impl Operators {
 
 impl Resource {
     /// Counts how many of the resource's name, kind and API group appear in `labels`, from 0 to 3.
-    fn relations(&self, labels: &[(&str, &str)]) -> usize {
+    fn match_score(&self, labels: &[(&str, &str)]) -> usize {
         let any = |test: &dyn Fn(&str, &str) -> bool| labels.iter().any(|(key, value)| test(key, value));
         let is_kind = |word: &str| word.eq_ignore_ascii_case(&self.kind);
         let by_name =
             self.has_pods && any(&|_, value| has_words(value, &self.name) || has_words(&self.name, value));
         let by_kind = any(&|key, value| is_kind(value) || (key != "app" && is_kind(key)));
         let by_group = any(&|key, _| {
-            key.split_once('/').is_some_and(|(domain, _)| owner(domain).eq(owner(&self.group)))
+            key.split_once('/').is_some_and(|(domain, _)| base_domain(domain).eq(base_domain(&self.group)))
         });
         usize::from(by_name) + usize::from(by_kind) + usize::from(by_group)
     }
 }
 
 /// The last two labels of a domain, which name its owner.
-fn owner(domain: &str) -> impl Iterator<Item = &str> {
+fn base_domain(domain: &str) -> impl Iterator<Item = &str> {
     domain.rsplit('.').take(2)
 }
 

@@ -60,10 +60,10 @@ impl<'a> Origins<'a> {
             let nets = cidr.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default();
             nets.iter().filter_map(move |net| Some((name, net.parse::<ServicePrefix>().ok()?)))
         });
-        let is_named =
+        let matches_placement =
             |prefix: ServicePrefix| placement.is_some_and(|placement| placement.scope == Scope::Cidr(prefix));
         all.filter(|(_, prefix)| prefix.covers(ip))
-            .min_by_key(|(_, prefix)| (!is_named(*prefix), prefix.size()))
+            .min_by_key(|(_, prefix)| (!matches_placement(*prefix), prefix.size()))
     }
 
     /// Where an address comes from. `owner` is the Service that has the address.
@@ -81,11 +81,7 @@ impl<'a> Origins<'a> {
             (None, _) => Location::Outside("not in any ServiceCIDR".to_owned()),
         };
         let (range, span) = cidr.map(|(name, prefix)| (name.to_owned(), prefix.to_string())).unzip();
-        Origin {
-            range,
-            span,
-            ..self.describe(Value::Address(ip), owner, &location, self.ledger_of_address(ip))
-        }
+        Origin { range, span, ..self.describe(Value::Address(ip), owner, &location, self.address_record(ip)) }
     }
 
     /// The range that contains a port, with the range's role. An Excluded range takes precedence, followed by the range that `placement`
@@ -101,18 +97,18 @@ impl<'a> Origins<'a> {
             let range = NodePortRange::new(end(object.spec.first_port)?, end(object.spec.last_port)?)?;
             Some((object.metadata.name.as_deref().unwrap_or_default(), range, object.spec.role))
         });
-        let is_named = |range: NodePortRange| {
+        let matches_placement = |range: NodePortRange| {
             placement.is_some_and(|placement| {
                 placement.scope == Scope::Ports(range) || placement.scope == Scope::StaticPorts(range)
             })
         };
         let containing = named.chain(server_range).filter(|(_, range, _)| range.contains(port));
-        containing.min_by_key(|(_, range, role)| (*role != Role::Excluded, !is_named(*range)))
+        containing.min_by_key(|(_, range, role)| (*role != Role::Excluded, !matches_placement(*range)))
     }
 
     /// Whether the API server's node port range was widened beyond the default to cover the ports in use. Its real ends and bands are then
     /// unknown.
-    pub(super) fn is_widened(&self) -> bool {
+    pub(super) fn is_port_range_widened(&self) -> bool {
         self.snapshot.assumes_port_range() && self.server_range != Some(NodePortRange::default())
     }
 
@@ -122,7 +118,7 @@ impl<'a> Origins<'a> {
         let placement = Placement::in_ranges(&self.ledger, Value::Port(port));
         let found = self
             .port_range(port, placement.as_ref())
-            .filter(|(name, ..)| !self.is_widened() || !name.is_empty());
+            .filter(|(name, ..)| !self.is_port_range_widened() || !name.is_empty());
         let location = match (found, placement) {
             (Some((name, range, Role::Excluded)), _) => {
                 Location::Outside(format!("excluded by NodePortRange {name} ({range})"))
@@ -139,7 +135,7 @@ impl<'a> Origins<'a> {
             (Some((name, range, _)), None) => Location::Outside(format!(
                 "in {range} (NodePortRange {name}), but outside the API server's range"
             )),
-            (None, _) if self.is_widened() => Location::Outside(format!(
+            (None, _) if self.is_port_range_widened() => Location::Outside(format!(
                 "range unknown; the cluster uses ports outside the default {default}"
             )),
             (None, _) if is_assumed => {
@@ -152,7 +148,7 @@ impl<'a> Origins<'a> {
         Origin {
             range,
             span,
-            ..self.describe(Value::Port(port), owner, &location, self.ledger_of_port(port, owner))
+            ..self.describe(Value::Port(port), owner, &location, self.port_record(port, owner))
         }
     }
 
@@ -198,7 +194,7 @@ impl<'a> Origins<'a> {
         Origin { band, pool, ledger, message, ..Origin::default() }
     }
 
-    fn ledger_of_address(&self, ip: IpAddr) -> Option<LedgerFacts> {
+    fn address_record(&self, ip: IpAddr) -> Option<LedgerFacts> {
         let object = self.snapshot.addresses.get(&ip)?;
         let parent = &object.spec.parent_ref;
         let key = (parent.namespace.clone().unwrap_or_default(), parent.name.clone());
@@ -215,7 +211,7 @@ impl<'a> Origins<'a> {
         })
     }
 
-    fn ledger_of_port(&self, port: u16, owner: Option<&Service>) -> Option<LedgerFacts> {
+    fn port_record(&self, port: u16, owner: Option<&Service>) -> Option<LedgerFacts> {
         // A port that Services share by protocol has one object per protocol, named like `30080-udp`.
         let named = self.snapshot.node_ports.range(port.to_string()..);
         let objects = named.take_while(|(name, _)| nodeport::port_of(name) == Some(port));

@@ -149,7 +149,7 @@ pub fn of_slice(
     })
 }
 
-type Parts = (SliceFacts, String, Vec<SliceEndpoint>, Vec<Finding>);
+type SliceExplanationParts = (SliceFacts, String, Vec<SliceEndpoint>, Vec<Finding>);
 
 fn explain_managed_slice(
     snapshot: &Snapshot,
@@ -157,7 +157,7 @@ fn explain_managed_slice(
     manager: SliceManager,
     slice: &Arc<Slice>,
     question: &Question,
-) -> Parts {
+) -> SliceExplanationParts {
     let name = slice.service().map(ToString::to_string).unwrap_or_default();
     let mut summary = SliceFacts { state: SliceState::Right, ..describe_slice(slice) };
     let mut findings = Vec::from_iter(nodes::of_slice(snapshot, slice));
@@ -196,7 +196,7 @@ fn explain_managed_slice(
     (summary, name, endpoints.collect(), findings)
 }
 
-fn explain_foreign_slice(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Parts> {
+fn explain_foreign_slice(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<SliceExplanationParts> {
     let slice = snapshot.foreign.get(&(namespace.to_owned(), name.to_owned()))?;
     let by = slice.summary.managed_by.as_ref().map_or("manually".to_owned(), |by| format!("by {by}"));
     let mut findings = Vec::from_iter(nodes::of_foreign_slice(snapshot, slice));

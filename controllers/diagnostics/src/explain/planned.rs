@@ -86,7 +86,7 @@ impl Pair {
 }
 
 /// The addresses in `slices`, each with its readiness. Every address appears once without a port, and once for each port of its slice.
-fn routes<'a>(
+fn addresses_and_ports<'a>(
     slices: impl Iterator<Item = &'a Arc<Slice>>,
 ) -> HashSet<(&'a Address, bool, Option<&'a Port>)> {
     let mut all = HashSet::default();
@@ -152,7 +152,7 @@ impl Planned {
     pub(super) fn accepting_old_slices(mut self) -> Self {
         let old = || self.pairs.iter().filter_map(|pair| pair.old.as_ref());
         let is_excerpt = old().next().is_some() && old().all(|slice| slice.uid == Uid::Absent);
-        if is_excerpt && routes(old()) == routes(self.desired_slices()) {
+        if is_excerpt && addresses_and_ports(old()) == addresses_and_ports(self.desired_slices()) {
             self.pairs.retain_mut(|pair| {
                 pair.new.clone_from(&pair.old);
                 pair.old.is_some()
@@ -169,10 +169,10 @@ impl Planned {
         let mut placements = Placements::default();
         for pair in &self.pairs {
             if let Some(old) = &pair.old {
-                placements.current.extend(entries(old));
+                placements.current.extend(endpoints_by_pod(old));
             }
             if let Some(new) = &pair.new {
-                placements.desired.extend(entries(new));
+                placements.desired.extend(endpoints_by_pod(new));
             }
         }
         placements
@@ -208,7 +208,7 @@ pub(crate) fn pairs(slices: &[Arc<Slice>], writes: &[SliceWrite]) -> Vec<Pair> {
     pairs
 }
 
-fn entries(slice: &Slice) -> impl Iterator<Item = ((AddressType, &str), (&Slice, &Endpoint))> {
+fn endpoints_by_pod(slice: &Slice) -> impl Iterator<Item = ((AddressType, &str), (&Slice, &Endpoint))> {
     let pods = slice.endpoints.iter().filter_map(|endpoint| Some((&**endpoint.pod()?, endpoint)));
     pods.map(move |(pod, endpoint)| ((slice.family, pod), (slice, endpoint)))
 }

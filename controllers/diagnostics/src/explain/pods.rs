@@ -46,11 +46,11 @@ pub(super) fn verdict(
     verdict.zone = node.and_then(|node| node.zone.as_ref()).map(ToString::to_string);
     verdict.addresses = pod.ips.iter().map(ToString::to_string).collect();
     verdict.ready_since = pod.ready_since.map(rfc3339);
-    let message = match (verdict.reason, delivery(snapshot, placements, service, pod)) {
-        (Reason::Ready, Delivery::Published) => "receives traffic",
-        (Reason::Ready, Delivery::Unpublished) => "eligible for traffic",
-        (Reason::Ready, Delivery::Ignored) => "the proxies ignore its EndpointSlice",
-        (Reason::Terminating, Delivery::Ignored) => "terminating",
+    let message = match (verdict.reason, reachability(snapshot, placements, service, pod)) {
+        (Reason::Ready, Reachability::Published) => "receives traffic",
+        (Reason::Ready, Reachability::Unpublished) => "eligible for traffic",
+        (Reason::Ready, Reachability::Ignored) => "the proxies ignore its EndpointSlice",
+        (Reason::Terminating, Reachability::Ignored) => "terminating",
         _ => return verdict,
     };
     let node_failure = snapshot.node_failure_of(&service.namespace, pod);
@@ -60,7 +60,7 @@ pub(super) fn verdict(
 
 /// Whether clients can reach a pod through a Service.
 #[derive(Clone, Copy)]
-enum Delivery {
+enum Reachability {
     /// A slice that clients use lists the pod as ready.
     Published,
     /// No such slice lists the pod as ready, or the Service is still waiting for its cluster IP.
@@ -69,11 +69,16 @@ enum Delivery {
     Ignored,
 }
 
-fn delivery(snapshot: &Snapshot, placements: &Placements<'_>, service: &Service, pod: &Pod) -> Delivery {
+fn reachability(
+    snapshot: &Snapshot,
+    placements: &Placements<'_>,
+    service: &Service,
+    pod: &Pod,
+) -> Reachability {
     let object = snapshot.services.get(&(service.namespace.to_string(), service.name.to_string()));
     let address = object.map_or("", |object| cluster_ip(spec_of(object)));
     if address.is_empty() {
-        return Delivery::Unpublished;
+        return Reachability::Unpublished;
     }
     let listed =
         service.slice_families().iter().filter_map(|family| placements.current.get(&(*family, &*pod.name)));
@@ -81,11 +86,11 @@ fn delivery(snapshot: &Snapshot, placements: &Placements<'_>, service: &Service,
         .clone()
         .filter(|(slice, _)| address == CLUSTER_IP_NONE || slice.labels.get(keys::HEADLESS).is_none());
     if listed.count() > 0 && used.clone().count() == 0 {
-        Delivery::Ignored
+        Reachability::Ignored
     } else if used.any(|(_, endpoint)| endpoint.is_ready()) {
-        Delivery::Published
+        Reachability::Published
     } else {
-        Delivery::Unpublished
+        Reachability::Unpublished
     }
 }
 
@@ -112,7 +117,7 @@ pub(super) fn brief_verdict(
             let result =
                 verdict::in_slices(service, unredacted.as_ref().unwrap_or(pod), node.is_some(), *family);
             let (state, reason) = match result {
-                Ok(conditions) => of_endpoint(conditions, pod, detail, !missing.is_empty()),
+                Ok(conditions) => endpoint_state(conditions, pod, detail, !missing.is_empty()),
                 Err(why) => (PodState::LeftOut, why.into()),
             };
             let name = family.name().to_owned();
@@ -163,7 +168,7 @@ pub(super) fn count(pods: &[PodVerdict]) -> PodCounts {
     counts
 }
 
-fn of_endpoint(
+fn endpoint_state(
     conditions: Conditions,
     pod: &Pod,
     detail: Option<&PodDetail>,
@@ -175,13 +180,13 @@ fn of_endpoint(
         (true, true) => Reason::Ready,
         (true, false) => Reason::Published,
         (false, _) if pod.terminating => Reason::Terminating,
-        (false, _) => not_ready(detail),
+        (false, _) => not_ready_reason(detail),
     };
     (state, reason)
 }
 
 /// The reason why a pod is not ready. A readiness gate is given as the reason only if the containers are ready.
-fn not_ready(detail: Option<&PodDetail>) -> Reason {
+fn not_ready_reason(detail: Option<&PodDetail>) -> Reason {
     let gated = detail.is_some_and(|detail| {
         !detail.gates.is_empty() && !detail.not_true.iter().any(|c| c.type_ == "ContainersReady")
     });
@@ -305,13 +310,13 @@ fn condition(detail: Option<&PodDetail>) -> String {
 /// Why the `Endpoints` object of a Service omits a pod that the Service's slices list. `listed` is true if the pod is in the `Endpoints`
 /// object that the controller would write.
 fn not_in_endpoints(index: &Index, service: &Service, pod: &Pod, listed: bool) -> Option<Reason> {
-    let exists = pod.node.as_ref().is_some_and(|name| index.nodes.contains_key(name));
+    let node_exists = pod.node.as_ref().is_some_and(|name| index.nodes.contains_key(name));
     let family: AddressType = verdict::endpoints_family(service);
-    if listed || verdict::in_slices(service, pod, exists, family).is_err() {
+    if listed || verdict::in_slices(service, pod, node_exists, family).is_err() {
         return None;
     }
     let has_ports = !target_ports::resolve(service, pod).is_empty();
-    Some(match verdict::in_endpoints(service, pod, exists, has_ports) {
+    Some(match verdict::in_endpoints(service, pod, node_exists, has_ports) {
         Ok(_) => Reason::OverCapacity,
         Err(LeftOut::NoAddressOfFamily) => return None,
         Err(why) => why.into(),

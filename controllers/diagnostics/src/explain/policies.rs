@@ -21,7 +21,7 @@ pub(super) fn describe(
     snapshot: &Snapshot,
     service: &Service,
     planned: &Planned,
-    written: bool,
+    use_stored_slices: bool,
 ) -> Vec<PolicyFacts> {
     let key = (service.namespace.to_string(), service.name.to_string());
     let Some(object) = snapshot.services.get(&key).filter(|_| service.selects_pods()) else {
@@ -37,7 +37,7 @@ pub(super) fn describe(
     if !policies.iter().any(|(_, local, _)| *local) {
         return Vec::new();
     }
-    let used = used_nodes(planned, written);
+    let used = nodes_with_usable_endpoints(planned, use_stored_slices);
     let all = &snapshot.index.nodes;
     policies
         .into_iter()
@@ -67,9 +67,12 @@ pub(super) fn describe(
 /// Returns the nodes that have an endpoint which their own proxy uses: a ready endpoint, or else a terminating endpoint that is still
 /// serving.
 ///
-/// If `written` is true, the stored slices are examined. Otherwise the planned slices are examined.
-fn used_nodes(planned: &Planned, written: bool) -> BTreeSet<&Text> {
-    let slices = planned.pairs.iter().filter_map(|pair| if written { &pair.old } else { &pair.new }.as_ref());
+/// If `use_stored_slices` is true, the stored slices are examined. Otherwise the planned slices are examined.
+fn nodes_with_usable_endpoints(planned: &Planned, use_stored_slices: bool) -> BTreeSet<&Text> {
+    let slices = planned
+        .pairs
+        .iter()
+        .filter_map(|pair| if use_stored_slices { &pair.old } else { &pair.new }.as_ref());
     let serves = |endpoint: &&Endpoint| {
         endpoint.is_ready() || (endpoint.serving == Some(true) && endpoint.terminating == Some(true))
     };

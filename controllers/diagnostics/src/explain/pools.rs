@@ -114,9 +114,9 @@ impl PoolObjects {
         let pools = Pool::all(self.native.values(), self.metallb.values(), self.advertisements.values());
         allocator.set_pools(pools, self.exclusions(cidrs), now);
         for service in services {
-            let held: Vec<_> =
+            let assigned: Vec<_> =
                 ingress(service).iter().filter_map(|one| one.ip.as_ref()?.parse().ok()).collect();
-            allocator.set_service(service, &held, now);
+            allocator.set_service(service, &assigned, now);
         }
         allocator
     }

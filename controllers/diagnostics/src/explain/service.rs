@@ -46,11 +46,11 @@ pub fn of_services(snapshot: &Snapshot, selector: &Selector, question: &Question
         .iter()
         .filter(|(_, object)| selector.matches(&object.metadata.labels.clone().unwrap_or_default()));
     let mut all: Vec<_> = matching.filter_map(|(key, _)| explain_service(&lookup, key, question)).collect();
-    let is_short = all.len() <= MAX_SEARCHES;
+    let can_search_all = all.len() <= MAX_SEARCHES;
     for explanation in all
         .iter_mut()
         .filter(|explanation| {
-            is_short || (explanation.counts.selected == 0 && !explanation.service.selector.is_empty())
+            can_search_all || (explanation.counts.selected == 0 && !explanation.service.selector.is_empty())
         })
         .take(MAX_SEARCHES)
     {

@@ -125,7 +125,7 @@ impl Destination {
 }
 
 /// Whether a running pod passes a probe on every target port, which proves that the pod listens on those ports.
-fn listens(snapshot: &Snapshot, explanation: &ServiceExplanation) -> bool {
+fn is_known_to_listen(snapshot: &Snapshot, explanation: &ServiceExplanation) -> bool {
     let Some(service) = snapshot.index.service(&explanation.service.namespace, &explanation.service.name)
     else {
         return false;
@@ -159,7 +159,7 @@ impl Unseen {
         }
         if service.selector.is_empty() || service.external_name.is_some() {
             self.causes.insert(Cause::External);
-        } else if !self.causes.contains(&Cause::Listener) && !listens(snapshot, explanation) {
+        } else if !self.causes.contains(&Cause::Listener) && !is_known_to_listen(snapshot, explanation) {
             self.causes.insert(Cause::Listener);
         }
         let access = match service.r#type.as_str() {
@@ -173,7 +173,7 @@ impl Unseen {
 
     /// Describes how clients can connect to the Services. If there are several Services, the text `generic` is used instead of a sentence
     /// with the Service's name.
-    fn routes(&self, generic: &str) -> String {
+    fn describe_access(&self, generic: &str) -> String {
         let only = self.destination.as_ref();
         let host = only.map_or(generic.to_owned(), |Destination { name, namespace, .. }| {
             format!("pods connect to {name} ({name}.{namespace} from other namespaces)")
@@ -200,8 +200,10 @@ impl Unseen {
         self.causes.iter().map(|cause| {
             let [kind, why, means] = cause.text();
             let (why, means) = match (cause, self.has_cluster_ip) {
-                (Cause::Client, true) => (self.routes(why), means),
-                (Cause::Client, false) => (self.routes(why), "the name resolves only inside the cluster"),
+                (Cause::Client, true) => (self.describe_access(why), means),
+                (Cause::Client, false) => {
+                    (self.describe_access(why), "the name resolves only inside the cluster")
+                }
                 (Cause::Network, false) => (
                     "from another pod, try the backend's IP, then the name".to_owned(),
                     "the first to fail points to the network plugin or a firewall, or to cluster DNS",

@@ -32,7 +32,7 @@ const MAX_NAMED: usize = 10;
 ///
 /// kube-apiserver frees such a port on the third run of its repair loop. The loop pauses for three minutes between runs, so freeing the
 /// port can take slightly more than nine minutes.
-const LEAKED_PORT: &str = "If a request fails with \"already allocated\", retry later: kube-apiserver keeps the port of a failed \
+const LEAKED_PORT_ADVICE: &str = "If a request fails with \"already allocated\", retry later: kube-apiserver keeps the port of a failed \
     update for up to ten minutes.";
 
 /// If the cluster depends on `service`, names the component behind that Service.
@@ -77,13 +77,13 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
             (Holding::Unavailable, format!("an endpoint in {}", listed(listings)), advice.to_owned())
         }
         Holding::Free if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
-        Holding::Free if !usable && let Some(user) = other_user(snapshot, ip) => {
+        Holding::Free if !usable && let Some(description) = other_use(snapshot, ip) => {
             unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
-            (Holding::Unavailable, user, "It is not for use as a cluster IP.".to_owned())
+            (Holding::Unavailable, description, "It is not for use as a cluster IP.".to_owned())
         }
         Holding::Free
             if (usable || !snapshot.knows(Kind::ServiceCidr))
-                && let Some(verdict) = withheld(snapshot, &origins, &origin, Value::Address(ip)) =>
+                && let Some(verdict) = pool_restriction(snapshot, &origins, &origin, Value::Address(ip)) =>
         {
             verdict
         }
@@ -98,10 +98,10 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         _ => (holding, message, frees),
     };
     if is_unused
-        && let Some((message, of_pool)) = in_pool(snapshot, ip)
-        && (of_pool.0 != Holding::Free || snapshot.listed_in.is_empty())
+        && let Some((message, pool_verdict)) = load_balancer_pool_verdict(snapshot, ip)
+        && (pool_verdict.0 != Holding::Free || snapshot.listed_in.is_empty())
     {
-        (origin, verdict) = (Origin { message, ..Origin::default() }, of_pool);
+        (origin, verdict) = (Origin { message, ..Origin::default() }, pool_verdict);
         unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
     }
     let (holding, message, frees) = verdict;
@@ -109,8 +109,8 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         services.into_iter().map(|service| format!("{service} ({what})")).collect::<Vec<_>>()
     };
     let mut services = with_role("cluster IP", holders);
-    services.extend(with_role("external IP", services_with(has_external)));
-    services.extend(with_role("load balancer", services_with(has_balancer)));
+    services.extend(with_role("external IP", services_with(has_external_ip)));
+    services.extend(with_role("load balancer", services_with(has_load_balancer_ip)));
     AddressExplanation {
         api_version: API_VERSION,
         kind: "AddressExplanation",
@@ -132,18 +132,18 @@ fn owner(snapshot: &Snapshot, value: Value) -> Option<&Service> {
 }
 
 /// Describes another use of an address: by a node, or by a Service as an external address.
-fn other_user(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
+fn other_use(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
     if let Some((name, _)) = snapshot.related.pools.nodes.iter().find(|(_, node)| node.has_address(ip)) {
         return Some(format!("an address of Node {name}"));
     }
     let mut services = snapshot.services.iter();
     let ((namespace, name), _) =
-        services.find(|(_, service)| has_external(service, ip) || has_balancer(service, ip))?;
+        services.find(|(_, service)| has_external_ip(service, ip) || has_load_balancer_ip(service, ip))?;
     Some(format!("an external address of Service {namespace}/{name}"))
 }
 
 /// The allocation state, message and advice for an unused address or port that a ServicePool withholds from some Services.
-fn withheld(
+fn pool_restriction(
     snapshot: &Snapshot,
     origins: &Origins<'_>,
     origin: &Origin,
@@ -181,7 +181,10 @@ fn withheld(
 }
 
 /// For an address of a load balancer pool, returns its origin, and its allocation state, message and advice.
-fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String, String))> {
+fn load_balancer_pool_verdict(
+    snapshot: &Snapshot,
+    ip: IpAddr,
+) -> Option<(String, (Holding, String, String))> {
     let balancers = Balancers::new(snapshot, snapshot.now);
     let holders: Vec<_> = snapshot
         .services
@@ -190,7 +193,7 @@ fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String,
         .collect();
     let Some((_, holder)) = holders.first() else {
         let origin = format!("in {}", balancers.pool_of(ip)?);
-        let verdict = match balancers.obstacle(ip) {
+        let verdict = match balancers.why_unassignable(ip) {
             Some(why) => (Holding::Unavailable, format!("cannot be assigned: {why}"), "Choose another address.".to_owned()),
             None => (
                 Holding::Free,
@@ -221,11 +224,11 @@ fn inconclusive(snapshot: &Snapshot, kind: Kind) -> (Holding, String, String) {
     (Holding::Free, format!("{cause} {}s{caveat}", kind.name()), String::new())
 }
 
-fn has_external(service: &Service, ip: IpAddr) -> bool {
+fn has_external_ip(service: &Service, ip: IpAddr) -> bool {
     spec_of(service).external_ips.iter().flatten().any(|text| text.parse() == Ok(ip))
 }
 
-fn has_balancer(service: &Service, ip: IpAddr) -> bool {
+fn has_load_balancer_ip(service: &Service, ip: IpAddr) -> bool {
     ingress(service).iter().filter_map(|ingress| ingress.ip.as_deref()).any(|text| text.parse() == Ok(ip))
 }
 
@@ -293,7 +296,7 @@ fn allocation_state(
 pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     let origins = Origins::new(snapshot);
     let origin = origins.of_port(port, owner(snapshot, Value::Port(port)));
-    let range_unknown = origins.is_widened() && origin.span.is_none();
+    let range_unknown = origins.is_port_range_widened() && origin.span.is_none();
     let mut unknown = unknown(snapshot, "", &port.to_string());
     let role = origins.port_range(port, None).map(|(_, _, role)| role);
     let users = snapshot.services.iter().filter(|(_, service)| claims::has(service, Value::Port(port)));
@@ -309,9 +312,9 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         (Holding::Free, Some(role))
             if role != Role::Excluded
                 && let Some((holding, message, advice)) =
-                    withheld(snapshot, &origins, &origin, Value::Port(port)) =>
+                    pool_restriction(snapshot, &origins, &origin, Value::Port(port)) =>
         {
-            (holding, message, format!("{advice} {LEAKED_PORT}"))
+            (holding, message, format!("{advice} {LEAKED_PORT_ADVICE}"))
         }
         (Holding::Free, None | Some(Role::Dynamic)) if range_unknown => {
             let why = "the API does not publish it".to_owned();
@@ -330,7 +333,7 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         (Holding::Free, Some(_)) => (
             holding,
             message,
-            format!("This port is free. Request it with spec.ports[].nodePort. {LEAKED_PORT}"),
+            format!("This port is free. Request it with spec.ports[].nodePort. {LEAKED_PORT_ADVICE}"),
         ),
         _ => (holding, message, frees),
     };
@@ -347,7 +350,10 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         holding,
         message,
         origin,
-        services: holders.iter().flat_map(|(name, service)| uses(name, service, port)).collect(),
+        services: holders
+            .iter()
+            .flat_map(|(name, service)| describe_port_uses(name, service, port))
+            .collect(),
         clashes: clashes.into_iter().collect(),
         frees,
         changes: changes(snapshot, "", &port.to_string()),
@@ -356,7 +362,7 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
 }
 
 /// Describes each use of a node port by a Service.
-fn uses(name: &str, service: &Service, port: u16) -> Vec<String> {
+fn describe_port_uses(name: &str, service: &Service, port: u16) -> Vec<String> {
     let spec = spec_of(service);
     let number = Some(i32::from(port));
     let port_uses = ports(spec).iter().filter(|entry| entry.node_port == number).map(|entry| {

@@ -90,7 +90,7 @@ impl Admission {
         }
         let mut holders = HashMap::default();
         for (key, service) in snapshot.accepted_services() {
-            hold(&mut live, None, service, now);
+            record_allocations(&mut live, None, service, now);
             holders.extend(claims::values(service).into_iter().map(|value| (value, key.clone())));
         }
         let requested = manifests.into_iter().flat_map(claims::values).collect();
@@ -112,7 +112,7 @@ impl Admission {
         new: Service,
     ) -> Result<Service, Rejection> {
         let (old, planned) = self.plan(snapshot, key, new)?;
-        hold(&mut self.live, old.as_ref(), &planned, self.now);
+        record_allocations(&mut self.live, old.as_ref(), &planned, self.now);
         self.holders.extend(claims::values(&planned).into_iter().map(|value| (value, key.clone())));
         Ok(planned)
     }
@@ -243,7 +243,7 @@ pub(super) fn needs_ipv6(object: &Service) -> bool {
 }
 
 /// Records the node ports and cluster IPs of a stored Service.
-fn hold(live: &mut LiveLedger, old: Option<&Service>, new: &Service, now: i64) {
+fn record_allocations(live: &mut LiveLedger, old: Option<&Service>, new: &Service, now: i64) {
     live.set_service(old, Some(new), now);
     for address in old.into_iter().flat_map(|old| service::cluster_ips(spec_of(old))) {
         live.remove_address(address, || None, now);

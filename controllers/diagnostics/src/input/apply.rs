@@ -62,16 +62,16 @@ impl Manifests {
         if self.is_empty() {
             return applied;
         }
-        let serving: Vec<(Key, usize)> =
+        let ready_counts: Vec<(Key, usize)> =
             snapshot.services.keys().map(|key| (key.clone(), ready_pods(snapshot, key).len())).collect();
         for (kind, json) in &self.objects {
             if let Err(error) = store(snapshot, *kind, json) {
                 applied.notes.push(format!("{}: {error}", kind.name()));
             }
         }
-        admit(snapshot, self.services, now, &mut applied);
-        start(snapshot, &self.workloads, &mut applied.notes);
-        for (key, before) in serving {
+        admit_services(snapshot, self.services, now, &mut applied);
+        simulate_pods(snapshot, &self.workloads, &mut applied.notes);
+        for (key, before) in ready_counts {
             let has_selector =
                 snapshot.index.service(&key.0, &key.1).is_some_and(|service| service.selects_pods());
             if before > 0 && ready_pods(snapshot, &key).is_empty() {
@@ -156,7 +156,7 @@ pub(crate) fn ready_pods<'a>(snapshot: &'a Snapshot, (namespace, name): &Key) ->
     snapshot.selected_pods(service).filter(|pod| is_ready(pod) && has_port(pod)).collect()
 }
 
-fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, applied: &mut Applied) {
+fn admit_services(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, applied: &mut Applied) {
     if services.is_empty() {
         return;
     }
@@ -253,7 +253,7 @@ fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Op
 }
 
 /// The pods that a workload already has. A pod counts if it has the workload's labels and a name that the workload would generate.
-fn running<'a>(
+fn existing_pods<'a>(
     snapshot: &'a Snapshot,
     id: &ObjectId,
     workload: &Workload,
@@ -266,7 +266,7 @@ fn running<'a>(
         return space.pods.get(name).into_iter().collect();
     }
     let suffixes = if matches!(id.kind.as_str(), "StatefulSet" | "DaemonSet" | "ReplicaSet") { 1 } else { 2 };
-    let is_named = |pod: &str| match name.get(..LONG_NAME) {
+    let has_generated_name = |pod: &str| match name.get(..LONG_NAME) {
         Some(prefix) => pod.starts_with(prefix),
         None => pod
             .strip_prefix(name)
@@ -278,18 +278,19 @@ fn running<'a>(
     };
     let sets = space.pods.by_labels().filter(|(labels, _)| matches(labels));
     let pods = sets.flat_map(|(labels, pods)| pods.map(move |pod| (pod, labels)));
-    pods.filter(|(pod, _)| !pod.finished && is_named(&pod.name)).collect()
+    pods.filter(|(pod, _)| !pod.finished && has_generated_name(&pod.name)).collect()
 }
 
 /// Returns the names of the pods to delete, and the number of pods to start (`None` for one pod per node). Returns `None` if the workload's
 /// pods stay as they are.
 fn rollout(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<(Vec<Text>, Option<usize>)> {
-    let pods = running(snapshot, id, workload);
-    let is_delegated = workload.replicas == Some(0) && snapshot.related.scaled_by_others.contains(id);
+    let pods = existing_pods(snapshot, id, workload);
+    let is_scaled_externally = workload.replicas == Some(0) && snapshot.related.scaled_by_others.contains(id);
     if pods.is_empty() {
-        return Some((Vec::new(), if is_delegated { Some(1) } else { workload.replicas }));
+        return Some((Vec::new(), if is_scaled_externally { Some(1) } else { workload.replicas }));
     }
-    let replicas = if workload.autoscaled || is_delegated { Some(pods.len()) } else { workload.replicas };
+    let replicas =
+        if workload.autoscaled || is_scaled_externally { Some(pods.len()) } else { workload.replicas };
     let namespace = Text::from(id.key.0.as_str());
     let same_template = snapshot.related.templates.get(id).is_none_or(|old| old.labels == workload.labels);
     let is_current = |(pod, labels): &(&Arc<Pod>, &Labels)| {
@@ -303,7 +304,7 @@ fn rollout(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<(V
         .then(|| (pods.iter().map(|(pod, _)| Arc::clone(&pod.name)).collect(), replicas))
 }
 
-fn start(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workload>, notes: &mut Vec<String>) {
+fn simulate_pods(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workload>, notes: &mut Vec<String>) {
     let mut rollouts = Vec::new();
     for (id, workload) in workloads {
         if let Some(rejected) = selector_error(snapshot, id, workload) {
@@ -319,7 +320,7 @@ fn start(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workload>, note
     if rollouts.is_empty() {
         return;
     }
-    let (all_nodes, schedulable) = (nodes(snapshot, notes), schedulable_nodes(snapshot));
+    let (all_nodes, schedulable) = (ensure_nodes(snapshot, notes), schedulable_nodes(snapshot));
     let families: &[bool] = if snapshot.services.values().any(needs_ipv6)
         || snapshot.families().is_some_and(service_allocators::ClusterFamilies::is_dual)
     {
@@ -374,7 +375,7 @@ fn start(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workload>, note
 }
 
 /// Returns the names of all nodes, after adding simulated nodes if there are none.
-fn nodes(snapshot: &mut Snapshot, notes: &mut Vec<String>) -> Vec<Text> {
+fn ensure_nodes(snapshot: &mut Snapshot, notes: &mut Vec<String>) -> Vec<Text> {
     if snapshot.index.nodes.is_empty() {
         notes.push(format!("the input has no Nodes; simulating {0} in {0} zones", ZONES.len()));
         snapshot.related.predicted_nodes = true;

@@ -41,12 +41,12 @@ pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
     let fields = object.as_object().into_iter().flatten().map(|(name, _)| name);
     mistakes.unknown.extend(fields.filter(|name| !TOP_LEVEL.contains(&name.as_str())).cloned());
     let spec = &object["spec"];
-    let of_metallb = match kind {
+    let unknown_metallb_fields = match kind {
         "IPAddressPool" => strict::unknown_fields_of::<IPAddressPoolSpec>(spec),
         "L2Advertisement" => strict::unknown_fields_of::<L2AdvertisementSpec>(spec),
         _ => Vec::new(),
     };
-    mistakes.unknown.extend(of_metallb.iter().map(|path| format!("spec.{path}")));
+    mistakes.unknown.extend(unknown_metallb_fields.iter().map(|path| format!("spec.{path}")));
     if let Some(schema) = SCHEMAS.get(kind) {
         mistakes.compare("spec", spec, schema);
     }

@@ -70,7 +70,7 @@ impl<'a> Object<'a> {
     }
 
     /// Describes the locations of an earlier definition, at `file` and `line`, and of this definition.
-    fn places_with(&self, file: &str, line: usize) -> String {
+    fn describe_locations(&self, file: &str, line: usize) -> String {
         if file.is_empty() {
             return "more than once".to_owned();
         }
@@ -81,7 +81,7 @@ impl<'a> Object<'a> {
 /// The metadata that distinguishes a stored object from a manifest. A stored object has all of these fields, unless it is cluster-scoped.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Stamp {
+struct ServerMetadata {
     namespace: Option<String>,
     uid: Option<String>,
     resource_version: Option<String>,
@@ -143,14 +143,14 @@ impl Input {
         let settings = containers
             .map(|container| &container.settings)
             .chain(related.config_maps.values().flat_map(BTreeMap::values));
-        let called = settings
+        let in_settings = settings
             .flat_map(|settings| settings.services(""))
             .filter_map(|key| services.get_key_value(&key));
         let routed =
             related.references.values().flatten().filter_map(|to| services.get_key_value(&to.service));
         let defined = related.sources.keys().map(|id| &id.key).chain(related.config_maps.keys());
         defined
-            .chain(called.chain(routed).map(|(key, _)| key))
+            .chain(in_settings.chain(routed).map(|(key, _)| key))
             .map(|(namespace, _)| namespace)
             .filter(|name| {
                 !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
@@ -238,48 +238,48 @@ impl Input {
         self.snapshot
     }
 
-    fn batch(&mut self, change: bool) -> &mut Manifests {
-        if change { &mut self.changes } else { &mut self.manifests }
+    fn batch(&mut self, is_change: bool) -> &mut Manifests {
+        if is_change { &mut self.changes } else { &mut self.manifests }
     }
 
-    fn read(&mut self, object: Object<'_>, change: bool) -> Result<(), Error> {
+    fn read(&mut self, object: Object<'_>, is_change: bool) -> Result<(), Error> {
         if !self.set.contains(object) {
             return Ok(());
         }
         if object.merged_at.is_some() {
-            self.missing_separator(object)?;
+            self.report_missing_separator(object)?;
         }
         if custom::is_checked(object.group, object.kind) && self.rejects_custom(object)? {
             return Ok(());
         }
         let Some(kind) = Kind::named(object.group, object.kind) else {
-            return self.read_related(object, change);
+            return self.read_related(object, is_change);
         };
         if matches!(object.kind, "Node" | "ServicePool" | "NodePortRange" | "ServiceCIDR")
             && !object.file.is_empty()
         {
-            self.report_replaced(object, &strict::parse(object.json)?, change);
+            self.report_replaced(object, &strict::parse(object.json)?, is_change);
         }
         if matches!(kind, Kind::ServiceCidr | Kind::NodePortRange) {
             // Findings are reported on these objects, so their location and their ignore annotation must be recorded.
-            self.locate(object, &strict::parse(object.json)?);
+            self.record_source(object, &strict::parse(object.json)?);
         }
         let namespaced = matches!(kind, Kind::Service | Kind::Pod | Kind::Endpoints | Kind::EndpointSlice);
-        if change && !namespaced {
+        if is_change && !namespaced {
             Snapshot::new(Subject::All).add(kind, object.json)?;
             self.changes.objects.push((kind, object.json.to_vec()));
             return Ok(());
         }
-        if !namespaced || (!change && self.snapshot.of_server && object.file.is_empty()) {
+        if !namespaced || (!is_change && self.snapshot.of_server && object.file.is_empty()) {
             return self.snapshot.add(kind, object.json);
         }
-        let stamp: Stamp = partial::metadata(object.json)?;
-        let placed = stamp.namespace.is_some_and(|namespace| !namespace.is_empty());
-        if !change && placed && stamp.uid.is_some_and(|uid| !uid.is_empty()) {
+        let server_metadata: ServerMetadata = partial::metadata(object.json)?;
+        let specifies_namespace = server_metadata.namespace.is_some_and(|namespace| !namespace.is_empty());
+        if !is_change && specifies_namespace && server_metadata.uid.is_some_and(|uid| !uid.is_empty()) {
             if kind == Kind::Service {
                 let value = strict::parse(object.json)?;
-                self.locate(object, &value);
-                self.report_replaced(object, &value, change);
+                self.record_source(object, &value);
+                self.report_replaced(object, &value, is_change);
             }
             // An edited dump may have nulls, which kubectl accepts.
             return self.snapshot.add(kind, object.json).or_else(|error| {
@@ -290,7 +290,7 @@ impl Input {
             });
         }
         let mut value = strict::parse(object.json)?;
-        let id = self.locate(object, &value);
+        let id = self.record_source(object, &value);
         if kind == Kind::Service && value["spec"]["selector"]["matchLabels"].is_object() {
             return Err(Error::custom(
                 "spec.selector.matchLabels: a Service has no matchLabels; put the labels directly under spec.selector",
@@ -306,9 +306,9 @@ impl Input {
             Kind::Pod => value["status"].as_object().is_some_and(|status| !status.is_empty()),
             Kind::Service => {
                 value["spec"]["clusterIP"].is_string()
-                    && (stamp.resource_version.is_some() || value["status"].is_object())
+                    && (server_metadata.resource_version.is_some() || value["status"].is_object())
             }
-            _ => stamp.resource_version.is_some(),
+            _ => server_metadata.resource_version.is_some(),
         };
         if (stored || kind != Kind::Pod)
             && let Some(fields) = value.as_object_mut()
@@ -317,10 +317,10 @@ impl Input {
         {
             metadata.insert("namespace".to_owned(), id.key.0.as_str().into());
         }
-        let read = if stored && (!change || kind == Kind::Pod) {
-            self.read_stored(kind, &value, change)
+        let read = if stored && (!is_change || kind == Kind::Pod) {
+            self.read_stored(kind, &value, is_change)
         } else {
-            self.read_manifest(kind, object, id, &value, change)
+            self.read_manifest(kind, object, id, &value, is_change)
         };
         // On failure, decode the original text again, because only an error from that text has a position in the file.
         read.or_else(|error| Snapshot::new(Subject::All).add(kind, object.json).and(Err(error)))
@@ -328,12 +328,12 @@ impl Input {
 
     /// Reports the mistakes for which a manifest of a pool or a range would be rejected. Returns whether the manifest would be rejected.
     fn rejects_custom(&mut self, object: Object<'_>) -> Result<bool, Error> {
-        let stamp: Stamp = partial::metadata(object.json)?;
-        if stamp.uid.is_some() {
+        let server_metadata: ServerMetadata = partial::metadata(object.json)?;
+        if server_metadata.uid.is_some() {
             return Ok(false);
         }
         let value = strict::parse(object.json)?;
-        let id = self.locate(object, &value);
+        let id = self.record_source(object, &value);
         let found = custom::findings(object.kind, &value);
         let is_rejected = !found.is_empty();
         self.report_at(object, &id, found);
@@ -345,10 +345,10 @@ impl Input {
 
     /// Reports a missing `---`. Concatenated `kubectl get` output has no separators either, but is exempt because it is not meant to be
     /// applied.
-    fn missing_separator(&mut self, object: Object<'_>) -> Result<(), Error> {
+    fn report_missing_separator(&mut self, object: Object<'_>) -> Result<(), Error> {
         let value = strict::parse(object.json)?;
         if value["metadata"]["uid"].is_null() && value["metadata"]["resourceVersion"].is_null() {
-            let id = self.locate(object, &value);
+            let id = self.record_source(object, &value);
             let finding = Code::MissingSeparator.problem(format!(
                 "No `---` separates this {} from the next object, so kubectl would not create it.",
                 id.kind
@@ -358,9 +358,9 @@ impl Input {
         Ok(())
     }
 
-    fn read_stored(&mut self, kind: Kind, value: &Value, change: bool) -> Result<(), Error> {
+    fn read_stored(&mut self, kind: Kind, value: &Value, is_change: bool) -> Result<(), Error> {
         let json = serde_json::to_vec(value)?;
-        if !change {
+        if !is_change {
             return self.snapshot.add(kind, &json);
         }
         Snapshot::new(Subject::All).add(kind, &json)?;
@@ -374,12 +374,12 @@ impl Input {
         object: Object<'_>,
         id: ObjectId,
         value: &Value,
-        change: bool,
+        is_change: bool,
     ) -> Result<(), Error> {
         let json = serde_json::to_vec(value)?;
         self.manifest_kinds.insert(kind);
         let (known, errors) = match kind {
-            Kind::Pod => return self.read_workload(object, id, value, change),
+            Kind::Pod => return self.read_workload(object, id, value, is_change),
             Kind::Service => {
                 let service: Service = crate::objects::stored::from_slice(&json)?;
                 self.unknown_fields(
@@ -391,8 +391,8 @@ impl Input {
                     source.fields =
                         ["spec.selector", "spec.ports"].map(|field| (field, (object.line_of)(field))).into();
                 }
-                self.duplicate(object, &id, &service, change);
-                self.batch(change).services.push((id.key, service));
+                self.report_duplicate_service(object, &id, &service, is_change);
+                self.batch(is_change).services.push((id.key, service));
                 return Ok(());
             }
             Kind::Endpoints => {
@@ -412,19 +412,25 @@ impl Input {
         if !errors.is_empty() {
             self.snapshot.related.report(id, admission::rejection(object.kind, &aggregate(&errors)));
         }
-        self.report_replaced(object, value, change);
-        self.batch(change).objects.push((kind, json));
+        self.report_replaced(object, value, is_change);
+        self.batch(is_change).objects.push((kind, json));
         Ok(())
     }
 
     /// Reports a Service that is defined a second time in the same batch of manifests.
-    fn duplicate(&mut self, object: Object<'_>, id: &ObjectId, service: &Service, change: bool) {
+    fn report_duplicate_service(
+        &mut self,
+        object: Object<'_>,
+        id: &ObjectId,
+        service: &Service,
+        is_change: bool,
+    ) {
         let own_file = self.snapshot.index.shared.texts.text(object.file);
-        let batch = self.batch(change);
+        let batch = self.batch(is_change);
         let place = (own_file, object.line, batch.services.len());
         let Some((file, line, earlier)) = batch.places.insert(id.key.clone(), place) else { return };
         let is_different = spec_of(&batch.services[earlier].1).selector != spec_of(service).selector;
-        let places = object.places_with(&file, line);
+        let places = object.describe_locations(&file, line);
         let message = format!("The Service is defined {places}. Only the last definition is checked.");
         // Definitions in separate files are usually alternatives. But different selectors in the same folder suggest that a file was copied
         // for other pods and the Service was not renamed.
@@ -455,7 +461,7 @@ impl Input {
     }
 
     /// Records where the object was read.
-    fn locate(&mut self, object: Object<'_>, value: &Value) -> ObjectId {
+    fn record_source(&mut self, object: Object<'_>, value: &Value) -> ObjectId {
         let id = self.identify(object, value);
         let has_namespace = value["metadata"]["namespace"].as_str().is_some_and(|name| !name.is_empty());
         let source = Source {

@@ -50,19 +50,20 @@ pub(super) fn read(related: &mut Related, id: ObjectId, object: &Value) -> Resul
 
 /// The Services to which a route, a webhook configuration or an APIService sends requests.
 pub(super) fn backends(id: &ObjectId, object: &Value) -> Vec<Reference> {
-    let (spec, home) = (&object["spec"], id.key.0.as_str());
-    let https = |service: &Value| backend(service, service.get("port").unwrap_or(&443.into()), home);
-    let with_port = |service: &Value| backend(service, &service["port"], home);
+    let (spec, default_namespace) = (&object["spec"], id.key.0.as_str());
+    let https =
+        |service: &Value| backend(service, service.get("port").unwrap_or(&443.into()), default_namespace);
+    let with_port = |service: &Value| backend(service, &service["port"], default_namespace);
     match id.kind.as_str() {
-        "Ingress" => of_ingress(object, home),
+        "Ingress" => ingress_backends(object, default_namespace),
         "Route" => {
             let backends = items(&spec["alternateBackends"]).iter().chain([&spec["to"]]);
-            backends.filter_map(|to| backend(to, &spec["port"]["targetPort"], home)).collect()
+            backends.filter_map(|to| backend(to, &spec["port"]["targetPort"], default_namespace)).collect()
         }
         "VirtualService" => {
             let routes =
                 ["http", "tcp", "tls"].into_iter().flat_map(|protocol| nested(&spec[protocol], "route"));
-            routes.filter_map(|route| destination(&route["destination"], home)).collect()
+            routes.filter_map(|route| destination(&route["destination"], default_namespace)).collect()
         }
         "APIService" => https(&spec["service"]).into_iter().collect(),
         kind if is_cluster_scoped(kind) => items(&object["webhooks"])
@@ -109,23 +110,23 @@ fn reference(namespace: &str, name: &str, port: &Value) -> Reference {
 }
 
 /// Reads a reference that has a `name` and an optional `namespace`. Returns `None` if it refers to a kind other than Service.
-fn backend(to: &Value, port: &Value, home: &str) -> Option<Reference> {
+fn backend(to: &Value, port: &Value, default_namespace: &str) -> Option<Reference> {
     let name = to["name"].as_str().filter(|name| !name.contains('@'))?;
     let is_service =
         matches!((to["group"].as_str(), to["kind"].as_str()), (None | Some(""), None | Some("" | "Service")));
-    is_service.then(|| reference(to["namespace"].as_str().unwrap_or(home), name, port))
+    is_service.then(|| reference(to["namespace"].as_str().unwrap_or(default_namespace), name, port))
 }
 
-fn destination(to: &Value, home: &str) -> Option<Reference> {
+fn destination(to: &Value, default_namespace: &str) -> Option<Reference> {
     match to["host"].as_str()?.split('.').collect::<Vec<_>>()[..] {
-        [name] => Some(reference(home, name, &to["port"]["number"])),
+        [name] => Some(reference(default_namespace, name, &to["port"]["number"])),
         [name, namespace, "svc", ..] => Some(reference(namespace, name, &to["port"]["number"])),
         _ => None,
     }
 }
 
 /// The backends of an Ingress, in `v1` or `v1beta1`.
-fn of_ingress(object: &Value, home: &str) -> Vec<Reference> {
+fn ingress_backends(object: &Value, default_namespace: &str) -> Vec<Reference> {
     let (spec, tls) = (&object["spec"], uses_tls(object));
     let paths = items(&spec["rules"]).iter().flat_map(|rule| items(&rule["http"]["paths"]));
     let backends = paths.map(|path| &path["backend"]).chain([&spec["defaultBackend"], &spec["backend"]]);
@@ -135,7 +136,8 @@ fn of_ingress(object: &Value, home: &str) -> Vec<Reference> {
             let port = &backend["service"]["port"];
             let port = port.get("number").or(port.get("name")).unwrap_or(&backend["servicePort"]);
             // The AWS load balancer controller uses this name for a backend that is an action, not a Service.
-            (port != "use-annotation").then(|| Reference { tls, ..reference(home, service, port) })
+            (port != "use-annotation")
+                .then(|| Reference { tls, ..reference(default_namespace, service, port) })
         })
         .collect()
 }
@@ -211,7 +213,7 @@ fn read_policy(related: &mut Related, id: ObjectId, object: &Value) -> Result<()
 
 fn rule(ports: Option<Vec<NetworkPolicyPort>>, peers: Option<Vec<NetworkPolicyPeer>>) -> Rule {
     let compile = |selector: &LabelSelector| Selector::from_label_selector(selector).unwrap_or_default();
-    let some = |noun: &str, selector: Option<&LabelSelector>| match selector.map(describe) {
+    let describe_selection = |noun: &str, selector: Option<&LabelSelector>| match selector.map(describe) {
         Some(labels) if !labels.is_empty() => format!("{noun} with {labels}"),
         _ => format!("all {noun}"),
     };
@@ -219,8 +221,12 @@ fn rule(ports: Option<Vec<NetworkPolicyPort>>, peers: Option<Vec<NetworkPolicyPe
         let (pods, namespaces) = (peer.pod_selector.as_ref(), peer.namespace_selector.as_ref());
         let description = match (peer.ip_block, namespaces) {
             (Some(block), _) => block.cidr,
-            (None, None) => format!("{} in the same namespace", some("pods", pods)),
-            (None, Some(_)) => format!("{} in {}", some("pods", pods), some("namespaces", namespaces)),
+            (None, None) => format!("{} in the same namespace", describe_selection("pods", pods)),
+            (None, Some(_)) => format!(
+                "{} in {}",
+                describe_selection("pods", pods),
+                describe_selection("namespaces", namespaces)
+            ),
         };
         Peer { pods: pods.map(compile), namespaces: namespaces.map(compile), description }
     };

@@ -16,7 +16,7 @@ use crate::explain::related::ObjectId;
 use crate::objects::MetaWire;
 
 impl Input {
-    pub(super) fn read_related(&mut self, object: Object<'_>, change: bool) -> Result<(), Error> {
+    pub(super) fn read_related(&mut self, object: Object<'_>, is_change: bool) -> Result<(), Error> {
         let Object { group, kind, json, .. } = object;
         if (group, kind) == ("", "Namespace") {
             let value = strict::parse(json)?;
@@ -35,7 +35,7 @@ impl Input {
         }
         if (group, kind) == ("", "ConfigMap") {
             let value = strict::parse(json)?;
-            self.report_replaced(object, &value, change);
+            self.report_replaced(object, &value, is_change);
             let key = self.identify(object, &value).key;
             self.snapshot.related.config_maps.insert(key, Settings::of_config_map(&value));
             return Ok(());
@@ -55,19 +55,19 @@ impl Input {
         let value = strict::parse(json)?;
         let id = self.identify(object, &value);
         if let Some(message) = misspelled {
-            self.locate(object, &value);
+            self.record_source(object, &value);
             self.snapshot.related.pools.is_incomplete |= !strict::is_built_in(group);
             self.snapshot.related.report(id, Code::UnknownKind.problem(message));
         } else if PoolObjects::reads(group, kind) {
-            self.report_replaced(object, &value, change);
-            self.read_pool(object, id, &value, change);
+            self.report_replaced(object, &value, is_change);
+            self.read_pool(object, id, &value, is_change);
         } else if networking {
-            self.report_replaced(object, &value, change);
+            self.report_replaced(object, &value, is_change);
             self.read_networking(object, id, &value)?;
         } else if is_policy {
             references::other_policy(&mut self.snapshot.related, id);
         } else if strict::is_built_in(group) || workload::is_custom_workload(&value) {
-            self.read_workload(object, id, &value, change)?;
+            self.read_workload(object, id, &value, is_change)?;
         } else if !layout::namespaces::applies_only(&value["spec"], &self.set.local_folders) {
             self.snapshot.related.scaled_by_others.extend(workload::scaled_by(&value, &id.key.0));
             self.snapshot.related.operators.add(group, kind, id.key, &value["spec"]);
@@ -75,14 +75,14 @@ impl Input {
         Ok(())
     }
 
-    fn read_pool(&mut self, object: Object<'_>, id: ObjectId, value: &Value, change: bool) {
+    fn read_pool(&mut self, object: Object<'_>, id: ObjectId, value: &Value, is_change: bool) {
         let name = format!("{} {}", id.kind, id.key.1);
         if self.snapshot.related.pool_ids.get(&name).is_some_and(|known| self.is_overridden(object, known)) {
             return;
         }
-        self.locate(object, value);
+        self.record_source(object, value);
         let related = &mut self.snapshot.related;
-        related.has_pool_manifests |= change || value["metadata"]["uid"].is_null();
+        related.has_pool_manifests |= is_change || value["metadata"]["uid"].is_null();
         if has_variable(&value["spec"].to_string()) {
             related.pools.is_incomplete = true;
         } else if let Err(error) = related.pools.add(object.kind, object.json) {
@@ -100,7 +100,7 @@ impl Input {
             }
             return Ok(());
         }
-        self.locate(object, value);
+        self.record_source(object, value);
         if value["metadata"]["uid"].is_null() {
             let unknown = match object.kind {
                 "Ingress" => strict::unknown_fields_of::<Ingress>(value),
@@ -118,9 +118,10 @@ impl Input {
         object: Object<'_>,
         id: ObjectId,
         value: &Value,
-        change: bool,
+        is_change: bool,
     ) -> Result<(), Error> {
-        let Some(mut workload) = Workload::read(&id.kind, value, change || self.snapshot.of_server)? else {
+        let Some(mut workload) = Workload::read(&id.kind, value, is_change || self.snapshot.of_server)?
+        else {
             if let Some(labels) = workload::hook_labels(&id.kind, value) {
                 self.snapshot
                     .related
@@ -131,12 +132,12 @@ impl Input {
             }
             return Ok(());
         };
-        self.locate(object, value);
-        self.report_replaced(object, value, change);
+        self.record_source(object, value);
+        self.report_replaced(object, value, is_change);
         if let Some(service) = workload.service_name() {
             references::of_stateful_set(&mut self.snapshot.related, id.clone(), service);
         }
-        if !change
+        if !is_change
             && (value["metadata"]["uid"].is_string() || value["status"]["observedGeneration"].is_number())
         {
             workload.stored = true;
@@ -162,12 +163,12 @@ impl Input {
                 .self_labeling
                 .insert((id.key.0.clone(), format!("{} {}", id.kind, id.key.1)));
         }
-        self.batch(change).workloads.insert(id, workload);
+        self.batch(is_change).workloads.insert(id, workload);
         Ok(())
     }
 
     /// Reports an object from a file if it replaces a different definition of the same object in the same batch of manifests.
-    pub(super) fn report_replaced(&mut self, object: Object<'_>, value: &Value, change: bool) {
+    pub(super) fn report_replaced(&mut self, object: Object<'_>, value: &Value, is_change: bool) {
         // Objects with a generated name replace nothing.
         if object.file.is_empty() || value["metadata"]["name"].is_null() {
             return;
@@ -179,11 +180,11 @@ impl Input {
         let place = (self.snapshot.index.shared.texts.text(object.file), object.line, hash);
         // A manifest is meant to replace a stored object, so manifests and stored objects have separate keys and are not compared.
         let key = (id.clone(), metadata["uid"].is_string());
-        if let Some((file, line, earlier)) = self.batch(change).other_places.insert(key, place)
+        if let Some((file, line, earlier)) = self.batch(is_change).other_places.insert(key, place)
             && earlier != hash
         {
-            self.locate(object, value);
-            let places = object.places_with(&file, line);
+            self.record_source(object, value);
+            let places = object.describe_locations(&file, line);
             let message =
                 format!("The {} is defined {places}. Only the last definition is checked.", id.kind);
             self.snapshot.related.report(id, Code::DuplicateObject.note(message));

@@ -61,10 +61,10 @@ pub fn misspelled_custom_kind(group: &str, kind: &str) -> Option<String> {
     let candidates =
         CUSTOM_KINDS.into_iter().filter(|(_, known, _)| group.is_empty() || is_near_group(known));
     let distance = |name: &str| strsim::osa_distance(&name.to_lowercase(), &kind.to_lowercase());
-    let (name, own_group, version) = candidates.min_by_key(|(name, ..)| distance(name))?;
-    let is_meant = group == crds::GROUP || distance(name) <= 1;
-    (is_meant && (name, own_group) != (kind, group))
-        .then(|| did_you_mean(group, kind, name, &format!("{own_group}/{version}")))
+    let (name, expected_group, version) = candidates.min_by_key(|(name, ..)| distance(name))?;
+    let is_likely_intended = group == crds::GROUP || distance(name) <= 1;
+    (is_likely_intended && (name, expected_group) != (kind, group))
+        .then(|| did_you_mean(group, kind, name, &format!("{expected_group}/{version}")))
 }
 
 fn did_you_mean(group: &str, kind: &str, name: &str, version: &str) -> String {

@@ -14,7 +14,7 @@ pub(super) enum Cause {
     /// An endpoint accepted connections at first, and then stopped responding to every client.
     Stalled,
     /// Packets to an endpoint are lost even within its node, or no client on that node was tried.
-    Filtered,
+    PacketsDropped,
     CrossNode,
     /// An endpoint on the host network responds, but not to clients on other nodes.
     NodeFirewall,
@@ -27,7 +27,7 @@ pub(super) enum Cause {
     /// A node port works for some clients, but not for others.
     NodePortFiltered,
     /// A node port times out for every client that was tried.
-    NodePortSilent,
+    NodePortTimesOut,
     ExternalAddress,
     Dns,
     /// An error that gives no information about the network.
@@ -78,11 +78,11 @@ impl Evidence<'_> {
                 Some(Cause::ExternalLocal)
             }
             kind if kind != TargetKind::Endpoint && is_effect_of_stall => None,
-            TargetKind::LoadBalancer | TargetKind::ExternalIP => self.of_external_address(failure),
+            TargetKind::LoadBalancer | TargetKind::ExternalIP => self.external_address_failure_cause(failure),
             _ if failure.outcome == Outcome::Failed => Some(Cause::Other),
-            TargetKind::Endpoint => Some(self.of_endpoint(failure)),
-            TargetKind::ClusterIP => self.of_cluster_ip(failure),
-            TargetKind::NodePort => self.of_node_port(failure),
+            TargetKind::Endpoint => Some(self.endpoint_failure_cause(failure)),
+            TargetKind::ClusterIP => self.cluster_ip_failure_cause(failure),
+            TargetKind::NodePort => self.node_port_failure_cause(failure),
             TargetKind::Name => Some(Cause::Dns),
         }
     }
@@ -93,7 +93,7 @@ impl Evidence<'_> {
             && !self.any(TargetKind::Endpoint, |other| other.to == *endpoint && other.is_reached())
     }
 
-    fn of_endpoint(&self, failure: &Connection) -> Cause {
+    fn endpoint_failure_cause(&self, failure: &Connection) -> Cause {
         // A node may reach its own pods despite a NetworkPolicy, so only a connection from a pod shows that a path is open.
         let pod_got = |outcome| {
             self.any(TargetKind::Endpoint, |other| {
@@ -102,11 +102,11 @@ impl Evidence<'_> {
         };
         let fails_locally = self.any(TargetKind::Endpoint, |other| {
             other.to == failure.to
-                && is_local(other)
+                && is_same_node(other)
                 && !other.is_reached()
                 && other.outcome != Outcome::Refused
         });
-        let is_remote = failure.to.node.is_some() && failure.from.node.is_some() && !is_local(failure);
+        let is_remote = failure.to.node.is_some() && failure.from.node.is_some() && !is_same_node(failure);
         let accepts = self.any(TargetKind::Endpoint, |other| other.to == failure.to && other.succeeded > 0);
         if failure.outcome == Outcome::Refused && !accepts {
             Cause::Refused
@@ -116,32 +116,33 @@ impl Evidence<'_> {
             let is_node = failure.to.ip().is_some_and(|ip| self.plan.node_addresses.contains(&ip));
             if is_node { Cause::NodeFirewall } else { Cause::CrossNode }
         } else {
-            Cause::Filtered
+            Cause::PacketsDropped
         }
     }
 
-    fn of_cluster_ip(&self, failure: &Connection) -> Option<Cause> {
+    fn cluster_ip_failure_cause(&self, failure: &Connection) -> Option<Cause> {
         if failure.from.kind == ClientKind::Backend {
-            let has_neighbor = self.any(TargetKind::ClusterIP, |other| {
+            let has_client_on_same_node = self.any(TargetKind::ClusterIP, |other| {
                 other.from.kind == ClientKind::Pod && other.from.node == failure.from.node
             });
             let others_fail = self.any(TargetKind::ClusterIP, |other| {
                 other.from.kind == ClientKind::Pod
                     && !other.is_reached()
-                    && (!has_neighbor || other.from.node == failure.from.node)
+                    && (!has_client_on_same_node || other.from.node == failure.from.node)
             });
-            let is_silent = !self.any(TargetKind::Endpoint, Connection::is_reached);
-            return (!others_fail && !is_silent).then_some(Cause::Hairpin);
+            let no_endpoint_reached = !self.any(TargetKind::Endpoint, Connection::is_reached);
+            return (!others_fail && !no_endpoint_reached).then_some(Cause::Hairpin);
         }
         let endpoint_fails =
             self.any(TargetKind::Endpoint, |other| other.from == failure.from && !other.is_reached());
         (!endpoint_fails).then_some(Cause::Proxy)
     }
 
-    fn of_node_port(&self, failure: &Connection) -> Option<Cause> {
+    fn node_port_failure_cause(&self, failure: &Connection) -> Option<Cause> {
         let node = &failure.to.node;
         let lower_layer_fails = self.any(TargetKind::Endpoint, |other| !other.is_reached())
-            || self.any(TargetKind::ClusterIP, |other| other.from.node == *node && self.blames_proxy(other));
+            || self
+                .any(TargetKind::ClusterIP, |other| other.from.node == *node && self.is_proxy_failure(other));
         if lower_layer_fails {
             None
         } else if self.any(TargetKind::NodePort, |other| other.to.node == *node && other.is_reached()) {
@@ -150,31 +151,31 @@ impl Evidence<'_> {
             // Two results from a client on the same node rule out a firewall. A connection from the host network passes through no firewall
             // for incoming traffic. A refusal means that the port is closed, as it is when the proxy has no rule for it.
             other.to.node == *node
-                && is_local(other)
+                && is_same_node(other)
                 && (other.from.kind == ClientKind::Node || other.outcome == Outcome::Refused)
         }) {
             Some(Cause::Proxy)
         } else {
-            Some(Cause::NodePortSilent)
+            Some(Cause::NodePortTimesOut)
         }
     }
 
-    fn of_external_address(&self, failure: &Connection) -> Option<Cause> {
+    fn external_address_failure_cause(&self, failure: &Connection) -> Option<Cause> {
         let lacks_dns = failure.to.ip().is_none()
             && self.any(TargetKind::Name, |other| {
                 other.from == failure.from && other.outcome == Outcome::TimedOut
             });
         let lower_layer_fails = self.any(TargetKind::Endpoint, |other| !other.is_reached())
-            || self.any(TargetKind::ClusterIP, |other| self.blames_proxy(other));
+            || self.any(TargetKind::ClusterIP, |other| self.is_proxy_failure(other));
         (!lacks_dns && !lower_layer_fails).then_some(Cause::ExternalAddress)
     }
 
-    fn blames_proxy(&self, connection: &Connection) -> bool {
+    fn is_proxy_failure(&self, connection: &Connection) -> bool {
         !connection.is_reached() && self.cause(connection) == Some(Cause::Proxy)
     }
 }
 
 /// Whether the client and the target are on the same node.
-pub(super) fn is_local(connection: &Connection) -> bool {
+pub(super) fn is_same_node(connection: &Connection) -> bool {
     connection.from.node.is_some() && connection.from.node == connection.to.node
 }

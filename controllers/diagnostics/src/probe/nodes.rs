@@ -79,16 +79,16 @@ pub(super) fn known(nodes: Option<&[core::Node]>, pods: &[core::Pod]) -> BTreeMa
 ///
 /// Only a node without an endpoint forwards all traffic of its node ports to other nodes, so such a node is worth testing. Testing its node
 /// ports does not require a pod on that node.
-pub(super) fn reserved_forwarder(
+pub(super) fn tainted_node_without_endpoint(
     nodes: &BTreeMap<String, Node>,
     with_endpoint: &BTreeSet<&str>,
 ) -> Option<Node> {
-    let mut without =
+    let mut other_nodes =
         nodes.iter().filter(|(name, node)| node.usable && !with_endpoint.contains(name.as_str()));
-    if without.clone().any(|(_, node)| node.tolerations.is_empty()) {
+    if other_nodes.clone().any(|(_, node)| node.tolerations.is_empty()) {
         return None;
     }
-    without.next().map(|(_, node)| node.clone())
+    other_nodes.next().map(|(_, node)| node.clone())
 }
 
 /// Chooses nodes with an endpoint and nodes without an endpoint, in equal numbers if possible, because comparing the two groups locates a
@@ -97,10 +97,10 @@ pub(super) fn reserved_forwarder(
 /// A reserved (tainted) node is chosen only if the Service has an endpoint there.
 pub(super) fn sample(nodes: &BTreeMap<String, Node>, with_endpoint: &BTreeSet<&str>) -> Vec<Node> {
     let usable = || nodes.iter().filter(|(_, node)| node.usable);
-    let with = usable().filter(|(name, _)| with_endpoint.contains(name.as_str()));
-    let without =
+    let backend_nodes = usable().filter(|(name, _)| with_endpoint.contains(name.as_str()));
+    let other_nodes =
         usable().filter(|(name, node)| !with_endpoint.contains(name.as_str()) && node.tolerations.is_empty());
-    let mut ranked: Vec<_> = with.enumerate().chain(without.enumerate()).collect();
+    let mut ranked: Vec<_> = backend_nodes.enumerate().chain(other_nodes.enumerate()).collect();
     ranked.sort_by_key(|(rank, _)| *rank);
     ranked.truncate(MAX_NODES);
     ranked.sort_by_key(|(_, (name, _))| *name);

@@ -133,7 +133,7 @@ impl Plan {
             untested: Vec::new(),
         };
         if plan.addresses.is_empty() {
-            plan.addresses.extend(objects.slices.iter().flat_map(ready).map(|(ip, _)| ip));
+            plan.addresses.extend(objects.slices.iter().flat_map(ready_endpoints).map(|(ip, _)| ip));
         }
         for port in plan.choose_ports(spec, options)? {
             for family in families(spec) {
@@ -146,33 +146,39 @@ impl Plan {
         let nodes = plan.choose_nodes(&known, objects.nodes.is_some(), options)?;
         let mut port_nodes = nodes.clone();
         if options.nodes.is_empty() && spec.external_traffic_policy.as_deref() != Some("Local") {
-            port_nodes.extend(nodes::reserved_forwarder(&known, &plan.endpoint_nodes()));
+            port_nodes.extend(nodes::tainted_node_without_endpoint(&known, &plan.endpoint_nodes()));
         }
-        let mut inside = Vec::new();
+        let mut in_cluster_targets = Vec::new();
         for route in 0..plan.routes.len() {
             let endpoints = plan.choose_endpoints(route, &nodes);
             let service_port = endpoints.first().and_then(|endpoint| plan.service_port(route, endpoint));
-            inside.extend(endpoints.into_iter().chain(service_port));
-            inside.extend(plan.cluster_ip(route));
-            inside.extend(port_nodes.iter().filter_map(|node| plan.node_port(route, node, false)));
+            in_cluster_targets.extend(endpoints.into_iter().chain(service_port));
+            in_cluster_targets.extend(plan.cluster_ip(route));
+            in_cluster_targets
+                .extend(port_nodes.iter().filter_map(|node| plan.node_port(route, node, false)));
             let external = plan.choose_external(route);
             // Docker Desktop and `minikube tunnel` publish a load balancer on the user's loopback interface.
             let is_loopback =
                 |to: &Target| to.host == "localhost" || to.ip().is_some_and(|ip| ip.is_loopback());
-            inside.extend(external.iter().filter(|to| !is_loopback(to)).cloned());
+            in_cluster_targets.extend(external.iter().filter(|to| !is_loopback(to)).cloned());
             let node_ports: Vec<_> =
                 port_nodes.iter().filter_map(|node| plan.node_port(route, node, true)).collect();
             let outside = node_ports.into_iter().chain(external);
             plan.outside.targets.extend(outside.map(|to| Target { samples: OUTSIDE_SAMPLES, ..to }));
         }
         if options.in_cluster_only && !std::mem::take(&mut plan.outside.targets).is_empty() {
-            plan.skip("Outside", "--in-cluster-only is set", "access from outside the cluster is not tested");
+            plan.record_untested(
+                "Outside",
+                "--in-cluster-only is set",
+                "access from outside the cluster is not tested",
+            );
         }
         let name = Target { route: None, port: None, ..target(0, TargetKind::Name, plan.name(), 0, 1) };
-        let with_name = [inside.as_slice(), &[name]].concat();
+        let with_name = [in_cluster_targets.as_slice(), &[name]].concat();
         plan.pods.extend(nodes.iter().map(|node| task(ClientKind::Pod, node, with_name.clone())));
-        if options.host_network && !inside.is_empty() {
-            plan.pods.extend(nodes.iter().map(|node| task(ClientKind::Node, node, inside.clone())));
+        if options.host_network && !in_cluster_targets.is_empty() {
+            plan.pods
+                .extend(nodes.iter().map(|node| task(ClientKind::Node, node, in_cluster_targets.clone())));
         }
         Ok(plan)
     }
@@ -245,7 +251,7 @@ impl Plan {
         type_of(self.spec()) == "ExternalName"
     }
 
-    fn skip(&mut self, kind: &'static str, why: impl Into<String>, means: &'static str) {
+    fn record_untested(&mut self, kind: &'static str, why: impl Into<String>, means: &'static str) {
         if self.untested.iter().all(|unknown| unknown.kind != kind) {
             self.untested.push(Unknown { kind, why: why.into(), means });
         }
@@ -257,14 +263,18 @@ impl Plan {
         options: &Options,
     ) -> Result<Vec<&'a ServicePort>, PlanError> {
         if self.is_alias() || ports(spec).is_empty() {
-            self.skip("Port", "the Service is a DNS alias or has no ports", "only its name is tested");
+            self.record_untested(
+                "Port",
+                "the Service is a DNS alias or has no ports",
+                "only its name is tested",
+            );
             return Ok(Vec::new());
         }
         let (mut chosen, others): (Vec<_>, Vec<_>) =
             ports(spec).iter().partition(|port| protocol(port) == "TCP");
         if !others.is_empty() {
             let others = listed(others.iter().map(|port| format!("{}/{}", port.port, protocol(port))));
-            self.skip(
+            self.record_untested(
                 "Protocol",
                 format!("{others} cannot be tested without a payload"),
                 "only TCP is tested",
@@ -275,17 +285,17 @@ impl Plan {
         }
         let count = chosen.len();
         if !options.ports.is_empty() {
-            let is = |port: &ServicePort, number: u16| port.port == i32::from(number);
+            let has_number = |port: &ServicePort, number: u16| port.port == i32::from(number);
             if let Some(number) =
-                options.ports.iter().find(|number| !chosen.iter().any(|port| is(port, **number)))
+                options.ports.iter().find(|number| !chosen.iter().any(|port| has_number(port, **number)))
             {
                 return Err(PlanError::UnknownPort(*number));
             }
-            chosen.retain(|port| options.ports.iter().any(|number| is(port, *number)));
+            chosen.retain(|port| options.ports.iter().any(|number| has_number(port, *number)));
         }
         chosen.truncate(MAX_PORTS);
         if chosen.len() < count {
-            self.skip(
+            self.record_untested(
                 "Port",
                 format!("the probe covers {} of {count} TCP ports", chosen.len()),
                 "choose others with --port",
@@ -302,7 +312,7 @@ impl Plan {
     fn choose_nodes(
         &mut self,
         known: &BTreeMap<String, Node>,
-        is_listed: bool,
+        can_list_nodes: bool,
         options: &Options,
     ) -> Result<Vec<Node>, PlanError> {
         self.node_addresses =
@@ -312,15 +322,15 @@ impl Plan {
             return Err(PlanError::TooMany("--node", MAX_NODES));
         }
         let find = |name: &String| {
-            let node = known.get(name).cloned().or_else(|| (!is_listed).then(|| Node::named(name)));
+            let node = known.get(name).cloned().or_else(|| (!can_list_nodes).then(|| Node::named(name)));
             node.ok_or_else(|| PlanError::UnknownNode(name.clone()))
         };
         let mut chosen = named.into_iter().map(find).collect::<Result<Vec<_>, _>>()?;
         if chosen.is_empty() {
             chosen = nodes::sample(known, &self.endpoint_nodes());
         }
-        if !is_listed {
-            self.skip(
+        if !can_list_nodes {
+            self.record_untested(
                 "Node",
                 "nodes cannot be listed",
                 "only the nodes of the Service's pods and of --node are tested",
@@ -329,7 +339,7 @@ impl Plan {
         } else if chosen.is_empty() {
             return Err(PlanError::NoNodes);
         } else if chosen.len() < known.len() {
-            self.skip(
+            self.record_untested(
                 "Node",
                 format!("the probe covers {} of {} nodes", chosen.len(), known.len()),
                 "choose others with --node",
@@ -348,7 +358,7 @@ impl Plan {
         });
         if chosen.len() > MAX_ENDPOINTS {
             let why = format!("the probe covers {MAX_ENDPOINTS} of {} endpoints", chosen.len());
-            self.skip("Endpoint", why, "the others are reached only through the Service");
+            self.record_untested("Endpoint", why, "the others are reached only through the Service");
             chosen.truncate(MAX_ENDPOINTS);
         }
         chosen
@@ -383,7 +393,7 @@ impl Plan {
         let (first, second) =
             if from_outside { (&node.external, &node.internal) } else { (&node.internal, &node.external) };
         let Some(ip) = first.iter().chain(second).find(|ip| route.has_family(**ip)) else {
-            self.skip(
+            self.record_untested(
                 "NodePort",
                 "a node has no known address of the Service's IP family",
                 "its node port is not tested",
@@ -412,7 +422,7 @@ impl Plan {
         .collect();
         if chosen.len() > MAX_EXTERNAL {
             let why = format!("the probe covers {MAX_EXTERNAL} of {} external addresses", chosen.len());
-            self.skip("Address", why, "the others are not tested");
+            self.record_untested("Address", why, "the others are not tested");
             chosen.truncate(MAX_EXTERNAL);
         }
         chosen
@@ -439,7 +449,7 @@ fn target(route: usize, kind: TargetKind, host: impl std::fmt::Display, port: i3
 }
 
 /// The ready endpoints of a slice, each with its first address. Proxies use only that address.
-fn ready(
+fn ready_endpoints(
     slice: &EndpointSlice,
 ) -> impl Iterator<Item = (IpAddr, &k8s_openapi::api::discovery::v1::Endpoint)> {
     let endpoints = slice.endpoints.iter().flatten();
@@ -459,7 +469,7 @@ fn endpoints(route: usize, port: &ServicePort, ipv6: bool, slices: &[EndpointSli
                 && slice_port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
         });
         let Some(number) = slice_port.and_then(|slice_port| slice_port.port) else { continue };
-        for (ip, endpoint) in ready(slice).filter(|(ip, _)| ip.is_ipv6() == ipv6) {
+        for (ip, endpoint) in ready_endpoints(slice).filter(|(ip, _)| ip.is_ipv6() == ipv6) {
             // A custom slice may refer to a pod in another namespace, which must not be mistaken for a local pod of the same name.
             let pod = endpoint.target_ref.as_ref().filter(|pod| {
                 pod.kind.as_deref() == Some("Pod")

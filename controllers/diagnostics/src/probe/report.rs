@@ -16,7 +16,8 @@ use crate::explain::{self, Question, Snapshot};
 use crate::text::Labels;
 
 /// Findings that `explain` infers from the objects, and that are disproved if the connections to every endpoint succeed.
-const DISPROVED: [Code; 3] = [Code::NotListening, Code::ListensOnLoopback, Code::TargetPortNotDeclared];
+const DISPROVABLE_CODES: [Code; 3] =
+    [Code::NotListening, Code::ListensOnLoopback, Code::TargetPortNotDeclared];
 
 /// The result of a probe.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -32,7 +33,7 @@ pub struct ProbeReport {
 /// Explains the results of a plan. `snapshot` must have the objects that `explain` would read for the Service.
 #[must_use]
 pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Results) -> ProbeReport {
-    let mut context = policies(snapshot, plan);
+    let mut context = policy_context(snapshot, plan);
     let explanation = explain::of_service(snapshot, plan.namespace(), plan.name(), question);
     context.findings = explanation.map(|explanation| explanation.findings).unwrap_or_default();
     let mut findings = verdict::findings(plan, &results, &context);
@@ -43,7 +44,7 @@ pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Re
         && endpoints().all(Connection::is_reached)
         && !plan.untested.iter().any(|gap| matches!(gap.kind, "Port" | "Protocol" | "Endpoint"));
     context.findings.retain(|suspected| {
-        let is_disproved = all_listen && DISPROVED.iter().any(|code| code.name() == suspected.reason);
+        let is_disproved = all_listen && DISPROVABLE_CODES.iter().any(|code| code.name() == suspected.reason);
         !is_disproved
             && !findings
                 .iter()
@@ -72,7 +73,7 @@ pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Re
     ProbeReport { check, connections }
 }
 
-fn policies(snapshot: &Snapshot, plan: &Plan) -> Context {
+fn policy_context(snapshot: &Snapshot, plan: &Plan) -> Context {
     let space = snapshot.index.namespace(plan.namespace());
     let pods =
         plan.pods.iter().take(1).flat_map(|task| &task.targets).filter_map(|target| target.pod.as_deref());
@@ -84,10 +85,10 @@ fn policies(snapshot: &Snapshot, plan: &Plan) -> Context {
             .map(|(key, _)| key.1.clone())
             .collect()
     };
-    let is_listed = !snapshot.related.unreadable.iter().any(|(kind, _)| *kind == "NetworkPolicy");
+    let can_list_policies = !snapshot.related.unreadable.iter().any(|(kind, _)| *kind == "NetworkPolicy");
     Context {
         findings: Vec::new(),
-        policies: is_listed.then(|| {
+        policies: can_list_policies.then(|| {
             names(&|policy| {
                 (policy.ingress.is_some() && covers_backend(policy))
                     || (policy.egress.is_some() && selects(&policy.selector, &Labels::default()))
@@ -113,7 +114,7 @@ fn gaps(plan: &Plan, results: &Results) -> Vec<Unknown> {
         why,
         means: "its sockets and hairpin traffic are not tested",
     }));
-    let most = plan.routes.iter().map(|route| route.endpoints.len()).max().unwrap_or_default();
+    let max_endpoint_count = plan.routes.iter().map(|route| route.endpoints.len()).max().unwrap_or_default();
     let is_sticky = plan.spec().session_affinity.as_deref() == Some("ClientIP");
     let why = if results.inspection_error.is_some()
         || plan.backend(&[]).is_none_or(|task| task.targets.is_empty())
@@ -121,7 +122,7 @@ fn gaps(plan: &Plan, results: &Results) -> Vec<Unknown> {
         None
     } else if !results.connections.iter().any(|connection| connection.from.kind == ClientKind::Backend) {
         Some("the test needs --inspect-backend, and permission to patch pods/ephemeralcontainers")
-    } else if most > MAX_ENDPOINTS || (is_sticky && most > 1) {
+    } else if max_endpoint_count > MAX_ENDPOINTS || (is_sticky && max_endpoint_count > 1) {
         Some("with many endpoints or session affinity, the backend may never have been sent to itself")
     } else {
         None

@@ -27,7 +27,7 @@ const ALIAS: &[&str] = &[
 struct Cluster {
     objects: Objects,
     options: Options,
-    others: Vec<Value>,
+    snapshot_objects: Vec<Value>,
 }
 
 impl Cluster {
@@ -59,8 +59,9 @@ impl Cluster {
             nodes: Some(serde_json::from_value((1..=nodes).map(node).collect()).unwrap()),
             pods: serde_json::from_value((1..=pods).map(pod).collect()).unwrap(),
         };
-        let others = (1..=pods).map(pod).chain([serde_json::to_value(&objects.service).unwrap()]).collect();
-        Self { objects, options: Options::default(), others }
+        let snapshot_objects =
+            (1..=pods).map(pod).chain([serde_json::to_value(&objects.service).unwrap()]).collect();
+        Self { objects, options: Options::default(), snapshot_objects }
     }
 
     fn plan(&self) -> Plan {
@@ -71,7 +72,7 @@ impl Cluster {
         self.plan().pods.into_iter().map(|task| task.client.node.unwrap_or_default()).collect()
     }
 
-    fn restrict(&mut self, node: usize, spec: Value) {
+    fn set_node_spec(&mut self, node: usize, spec: Value) {
         self.objects.nodes.as_mut().unwrap()[node - 1].spec = serde_json::from_value(spec).unwrap();
     }
 
@@ -113,7 +114,7 @@ impl Cluster {
         }
         let subject = Subject::Service { namespace: "default".into(), name: "web".into() };
         let mut input = Input::new(Snapshot::of_server(subject), "default");
-        for object in &self.others {
+        for object in &self.snapshot_objects {
             let group = object["apiVersion"].as_str().unwrap().trim_end_matches("v1").trim_end_matches('/');
             input
                 .add(Object::new(group, object["kind"].as_str().unwrap(), object.to_string().as_bytes()))
@@ -130,8 +131,8 @@ type Network = fn(Path) -> Option<&'static str>;
 type Faults<'a> = &'a dyn Fn(Path) -> Option<&'static str>;
 
 const REFUSED: &str = "refused 0 2";
-const LOST: &str = "timeout 0 2";
-const SOMETIMES: &str = "timeout 3 2";
+const TIMED_OUT: &str = "timeout 0 2";
+const INTERMITTENT: &str = "timeout 3 2";
 
 /// Asserts that the first finding matches `expected`, which is written as `Severity Code: part of the message`. Also asserts that no other
 /// finding is a problem.
@@ -178,18 +179,18 @@ fn a_healthy_service_passes_and_disproves_suspected_faults(
     (_, _, ClusterIP | NodePort, _) => Some("refused 1 2"),
     _ => None,
 })]
-#[case("Problem TrafficDropped: No NetworkPolicy applies", &[], |(_, _, to, _)| (to != Name).then_some(LOST))]
+#[case("Problem TrafficDropped: No NetworkPolicy applies", &[], |(_, _, to, _)| (to != Name).then_some(TIMED_OUT))]
 #[case("Problem CrossNodeTrafficFails: from n1 to n2, from n2 to n1, from n3 to n1", &[], |path| match path {
-    (_, from, Endpoint, to) if from != to => Some(LOST),
-    (_, _, ClusterIP | NodePort, _) => Some(SOMETIMES),
+    (_, from, Endpoint, to) if from != to => Some(TIMED_OUT),
+    (_, _, ClusterIP | NodePort, _) => Some(INTERMITTENT),
     _ => None,
 })]
 #[case("Problem ProxyMissingOrStale: proxy on n2 is missing or stale, or pod traffic bypasses its rules; --host-network", &[], |path| match path {
-    (_, 2, ClusterIP, _) => Some(LOST),
+    (_, 2, ClusterIP, _) => Some(TIMED_OUT),
     (_, _, NodePort, 2) => Some(REFUSED),
     _ => None,
 })]
-#[case("Problem ProxyMissingOrStale: proxy on n3 has a stale one", &[], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(SOMETIMES))]
+#[case("Problem ProxyMissingOrStale: proxy on n3 has a stale one", &[], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(INTERMITTENT))]
 #[case("Problem ProxyMissingOrStale: nodePortAddresses", &[], |path| matches!(path, (_, _, NodePort, 1)).then_some(REFUSED))]
 #[case("Problem DNSFails: Either cluster DNS is down", &[], |(_, _, to, _)| (to == Name).then_some("timeout 0 1"))]
 #[case("Problem DNSFails: Other nodes resolve it", &[], |path| matches!(path, (_, 2, Name, _)).then_some("timeout 0 1"))]
@@ -197,30 +198,30 @@ fn a_healthy_service_passes_and_disproves_suspected_faults(
 #[case("Problem DNSFails: returns 10.96.0.1,", &[], |(_, _, to, _)| (to == Name).then_some("reached 1 0 10.96.0.1"))]
 #[case("Problem DNSFails: db.example does not exist", ALIAS, |_| Some("unresolved 0 1"))]
 #[case("Warning HeadlessPortMapping: Service port 10.1.0.1:80", HEADLESS, |(_, _, to, _)| (to == ServicePort).then_some(REFUSED))]
-#[case("Problem NodePortBlocked: works inside the cluster", &[], |(from, _, _, _)| (from == Outside).then_some(LOST))]
-#[case("Problem NodePortBlocked: --host-network shows which", &[], |path| matches!(path, (_, _, NodePort, 1)).then_some(LOST))]
-#[case("Warning NodePortBlocked: Other clients reach it", &[], |path| matches!(path, (Pod, 2, NodePort, 1)).then_some(LOST))]
-#[case("Note NodePortBlocked: from this machine", BALANCER, |path| matches!(path, (Outside, _, NodePort, _)).then_some(LOST))]
-#[case("Problem ExternalAddressUnreachable: 192.0.2.7:80", BALANCER, |(from, _, _, _)| (from == Outside).then_some(LOST))]
-#[case("Warning ExternalAddressUnreachable: pods can use", BALANCER, |path| matches!(path, (Pod, _, LoadBalancer, _)).then_some(LOST))]
+#[case("Problem NodePortBlocked: works inside the cluster", &[], |(from, _, _, _)| (from == Outside).then_some(TIMED_OUT))]
+#[case("Problem NodePortBlocked: --host-network shows which", &[], |path| matches!(path, (_, _, NodePort, 1)).then_some(TIMED_OUT))]
+#[case("Warning NodePortBlocked: Other clients reach it", &[], |path| matches!(path, (Pod, 2, NodePort, 1)).then_some(TIMED_OUT))]
+#[case("Note NodePortBlocked: from this machine", BALANCER, |path| matches!(path, (Outside, _, NodePort, _)).then_some(TIMED_OUT))]
+#[case("Problem ExternalAddressUnreachable: 192.0.2.7:80", BALANCER, |(from, _, _, _)| (from == Outside).then_some(TIMED_OUT))]
+#[case("Warning ExternalAddressUnreachable: pods can use", BALANCER, |path| matches!(path, (Pod, _, LoadBalancer, _)).then_some(TIMED_OUT))]
 #[case("Warning ExternalAddressUnreachable: not in 10.9.0.0/16", &[BALANCER[0], BALANCER[1], "selector => loadBalancerSourceRanges: [10.9.0.0/16], selector"],
-    |(_, _, to, _)| (to == LoadBalancer).then_some(LOST))]
-#[case("Problem LocalPolicyDrops: from a pod on n3", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(LOST))]
-#[case("Problem LocalPolicyDrops: 30080 on n3", &["selector => externalTrafficPolicy: Local, selector"], |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
-#[case("Problem ProxyMissingOrStale: n1", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 1, ClusterIP, _)).then_some(LOST))]
+    |(_, _, to, _)| (to == LoadBalancer).then_some(TIMED_OUT))]
+#[case("Problem LocalPolicyDrops: from a pod on n3", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(TIMED_OUT))]
+#[case("Problem LocalPolicyDrops: 30080 on n3", &["selector => externalTrafficPolicy: Local, selector"], |path| matches!(path, (_, _, NodePort, 3)).then_some(TIMED_OUT))]
+#[case("Problem ProxyMissingOrStale: n1", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 1, ClusterIP, _)).then_some(TIMED_OUT))]
 #[case("Note LocalPolicyDrops: health check", &[BALANCER[0], BALANCER[1], "selector => externalTrafficPolicy: Local, healthCheckNodePort: 30081, selector"],
-    |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
+    |path| matches!(path, (_, _, NodePort, 3)).then_some(TIMED_OUT))]
 #[case("Warning ConnectionFails: One connection", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("reached 20 1"))]
 #[case("Warning ConnectionFails: One connection", BALANCER, |path| match path {
-    (Outside, _, NodePort, 1) => Some(LOST),
+    (Outside, _, NodePort, 1) => Some(TIMED_OUT),
     (Outside, _, LoadBalancer, _) => Some("reached 2 1"),
     _ => None,
 })]
 #[case("Warning ConnectionFails: 192.0.2.7:80 from this machine took a second", BALANCER,
     |path| matches!(path, (Outside, _, LoadBalancer, _)).then_some("reached 6 0 late=3"))]
-#[case("Warning NodePortBlocked: 30080 on n3", BALANCER, |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
-#[case("Warning NodePortBlocked: FORWARD", BALANCER, |path| matches!(path, (Outside, _, NodePort, 1)).then_some(SOMETIMES))]
-#[case("Problem ExternalAddressUnreachable: FORWARD", BALANCER, |(from, _, _, _)| (from == Outside).then_some(SOMETIMES))]
+#[case("Warning NodePortBlocked: 30080 on n3", BALANCER, |path| matches!(path, (_, _, NodePort, 3)).then_some(TIMED_OUT))]
+#[case("Warning NodePortBlocked: FORWARD", BALANCER, |path| matches!(path, (Outside, _, NodePort, 1)).then_some(INTERMITTENT))]
+#[case("Problem ExternalAddressUnreachable: FORWARD", BALANCER, |(from, _, _, _)| (from == Outside).then_some(INTERMITTENT))]
 #[case("Problem ConnectionFails: not a refusal", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("failed 0 2"))]
 fn the_cause_comes_first_and_its_effects_are_left_out(
     #[case] expected: &str,
@@ -240,7 +241,10 @@ fn the_cause_comes_first_and_its_effects_are_left_out(
 #[case("Problem ProtocolMismatch: 0.0.0.0:8080 with UDP", "0.0.0.0:9 0.0.0.0:8080/udp")]
 #[case("Problem NotListening: UDP sockets on 0.0.0.0:53", "0.0.0.0:53/udp")]
 #[case("Problem TrafficDropped: a firewall rejects", ":::8080")]
-fn the_backends_sockets_separate_the_causes_of_a_refusal(#[case] expected: &str, #[case] sockets: &str) {
+fn inspecting_backend_sockets_identifies_why_a_connection_is_refused(
+    #[case] expected: &str,
+    #[case] sockets: &str,
+) {
     let network = |path| matches!(path, (_, _, Endpoint, 2) | (_, _, ClusterIP, _)).then_some(REFUSED);
     let report = Cluster::new(2, 2, &[]).probe(Some(sockets), network);
     assert_cause(&report, expected);
@@ -267,12 +271,12 @@ fn a_failure_of_dns_does_not_hide_late_handshakes() {
 }
 
 #[test]
-fn the_node_port_of_a_reserved_node_is_tested_if_all_others_have_endpoints() {
+fn the_node_port_of_a_tainted_node_is_tested_if_all_other_nodes_have_endpoints() {
     let probe = |edits: &[&str]| {
         let mut cluster = Cluster::new(3, 2, edits);
-        cluster.restrict(3, json!({"taints": [{"key": "control-plane", "effect": "NoSchedule"}]}));
+        cluster.set_node_spec(3, json!({"taints": [{"key": "control-plane", "effect": "NoSchedule"}]}));
         assert_eq!(cluster.nodes(), ["n1", "n2"]);
-        cluster.probe(None, |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))
+        cluster.probe(None, |path| matches!(path, (_, _, NodePort, 3)).then_some(TIMED_OUT))
     };
     assert_cause(&probe(&[]), "Warning NodePortBlocked: 30080 on n3");
     assert_cause(&probe(BALANCER), "Warning NodePortBlocked: 30080 on n3");
@@ -281,7 +285,7 @@ fn the_node_port_of_a_reserved_node_is_tested_if_all_others_have_endpoints() {
 
 #[test]
 fn hairpin_traffic_is_tested_from_a_backend() {
-    let network = |(from, ..): Path| (from == Backend).then_some(SOMETIMES);
+    let network = |(from, ..): Path| (from == Backend).then_some(INTERMITTENT);
     let report = Cluster::new(2, 2, &[]).probe(Some(""), network);
     assert_cause(&report, "Problem HairpinFails: from backend web-1");
     assert!(gaps(&report).is_empty());
@@ -290,12 +294,12 @@ fn hairpin_traffic_is_tested_from_a_backend() {
 }
 
 #[rstest]
-#[case("Problem ProxyMissingOrStale: br_netfilter", |path| matches!(path, (Pod, 2, ClusterIP, _)).then_some(LOST))]
-#[case("Problem ProxyMissingOrStale: is not running", |path| matches!(path, (_, 2, ClusterIP, _)).then_some(LOST))]
-#[case("Problem ProxyMissingOrStale: nodePortAddresses", |path| matches!(path, (_, _, NodePort, 2)).then_some(LOST))]
-#[case("Problem NodePortBlocked: a firewall", |(from, _, to, _)| (from != Node && to == NodePort).then_some(LOST))]
-#[case("Problem TrafficDropped: the application works", |(from, _, to, _)| (from != Node && to != Name).then_some(LOST))]
-fn the_host_network_separates_causes(#[case] expected: &str, #[case] network: Network) {
+#[case("Problem ProxyMissingOrStale: br_netfilter", |path| matches!(path, (Pod, 2, ClusterIP, _)).then_some(TIMED_OUT))]
+#[case("Problem ProxyMissingOrStale: is not running", |path| matches!(path, (_, 2, ClusterIP, _)).then_some(TIMED_OUT))]
+#[case("Problem ProxyMissingOrStale: nodePortAddresses", |path| matches!(path, (_, _, NodePort, 2)).then_some(TIMED_OUT))]
+#[case("Problem NodePortBlocked: a firewall", |(from, _, to, _)| (from != Node && to == NodePort).then_some(TIMED_OUT))]
+#[case("Problem TrafficDropped: the application works", |(from, _, to, _)| (from != Node && to != Name).then_some(TIMED_OUT))]
+fn probing_from_the_host_network_narrows_down_the_cause(#[case] expected: &str, #[case] network: Network) {
     let mut cluster = Cluster::new(2, 2, &[]);
     cluster.options.host_network = true;
     assert_cause(&cluster.probe(None, network), expected);
@@ -305,11 +309,14 @@ fn the_host_network_separates_causes(#[case] expected: &str, #[case] network: Ne
 #[case("Either NetworkPolicy deny or a firewall", json!({"podSelector": {"matchLabels": {"app": "web"}}, "policyTypes": ["Ingress"]}))]
 #[case("Either NetworkPolicy deny or a firewall", json!({"podSelector": {}, "policyTypes": ["Egress"]}))]
 #[case("No NetworkPolicy applies", json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress", "Egress"]}))]
-fn a_policy_is_named_if_it_selects_either_end(#[case] expected: &str, #[case] spec: Value) {
+fn a_network_policy_is_reported_if_it_selects_the_client_or_the_backend(
+    #[case] expected: &str,
+    #[case] spec: Value,
+) {
     let mut cluster = Cluster::new(2, 2, &[]);
     let metadata = json!({"name": "deny", "namespace": "default", "uid": "n"});
-    cluster.others.push(json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}));
-    let report = cluster.probe(None, |(_, _, to, _)| (to != Name).then_some(LOST));
+    cluster.snapshot_objects.push(json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}));
+    let report = cluster.probe(None, |(_, _, to, _)| (to != Name).then_some(TIMED_OUT));
     assert_cause(&report, &format!("Problem TrafficDropped: {expected}"));
 }
 
@@ -324,17 +331,17 @@ fn a_hanging_backend_is_not_mistaken_for_a_proxy_or_network_fault() {
         None
     });
     let mut paths = paths.into_inner();
-    let full = |(_, _, to, _): Path| (to != Name).then_some(LOST);
+    let full_queue = |(_, _, to, _): Path| (to != Name).then_some(TIMED_OUT);
     for _ in 0..paths.len() {
         paths.rotate_left(1);
         for (position, last) in paths.iter().enumerate() {
             let accepted = &paths[..position];
-            let filling = |path: Path| match path {
+            let filling_queue = |path: Path| match path {
                 _ if accepted.contains(&path) => None,
-                (_, _, ClusterIP, _) if path == *last => Some(SOMETIMES),
-                _ => full(path),
+                (_, _, ClusterIP, _) if path == *last => Some(INTERMITTENT),
+                _ => full_queue(path),
             };
-            let report = cluster.probe_changing(Some(""), &filling, &full);
+            let report = cluster.probe_changing(Some(""), &filling_queue, &full_queue);
             let was_reached = accepted.iter().any(|path| path.2 == Endpoint);
             let expected = if was_reached {
                 "Problem NotAccepting: "
@@ -347,9 +354,12 @@ fn a_hanging_backend_is_not_mistaken_for_a_proxy_or_network_fault() {
 }
 
 #[rstest]
-#[case(LOST, false)]
-#[case(SOMETIMES, true)]
-fn occasional_timeouts_also_fit_a_slow_backend(#[case] line: &'static str, #[case] names_both: bool) {
+#[case(TIMED_OUT, false)]
+#[case(INTERMITTENT, true)]
+fn intermittent_timeouts_mention_a_slow_backend_as_a_possible_cause(
+    #[case] line: &'static str,
+    #[case] names_both: bool,
+) {
     let report =
         Cluster::new(2, 1, &[]).probe(None, |path| matches!(path, (_, 2, ClusterIP, _)).then_some(line));
     assert_cause(&report, "Problem ProxyMissingOrStale: n2");
@@ -357,10 +367,10 @@ fn occasional_timeouts_also_fit_a_slow_backend(#[case] line: &'static str, #[cas
 }
 
 #[test]
-fn a_backend_on_the_host_network_is_behind_its_nodes_firewall() {
+fn timeouts_to_a_host_network_backend_are_blamed_on_the_node_firewall() {
     let mut cluster = Cluster::new(2, 1, &[]);
     cluster.objects.slices[0].endpoints.as_mut().unwrap()[0].addresses = vec!["10.0.0.1".into()];
-    let report = cluster.probe(None, |(_, from, to, _)| (from == 2 && to != Name).then_some(LOST));
+    let report = cluster.probe(None, |(_, from, to, _)| (from == 2 && to != Name).then_some(TIMED_OUT));
     assert_cause(&report, "Problem TrafficDropped: firewall on or in front of n1 drops port 8080");
 }
 
@@ -370,21 +380,21 @@ fn an_address_that_is_not_announced_is_not_blamed_on_routes() {
         service-control-plane.io/Announced, status: 'False', reason: r, message: m, lastTransitionTime: '2026-01-01T00:00:00Z'}]}";
     let cluster = Cluster::new(2, 2, &[BALANCER[0], status]);
     assert_cause(
-        &cluster.probe(None, |(_, _, to, _)| (to == LoadBalancer).then_some(LOST)),
+        &cluster.probe(None, |(_, _, to, _)| (to == LoadBalancer).then_some(TIMED_OUT)),
         "Problem AddressNotAnnounced: ",
     );
 }
 
 #[test]
-fn a_timeout_on_an_untested_node_names_both_possible_causes() {
+fn a_timeout_to_a_node_without_a_probe_pod_reports_both_possible_causes() {
     let mut cluster = Cluster::new(2, 1, &[]);
     cluster.options.nodes = vec!["n2".into()];
-    let report = cluster.probe(None, |(_, _, to, _)| (to != Name).then_some(LOST));
+    let report = cluster.probe(None, |(_, _, to, _)| (to != Name).then_some(TIMED_OUT));
     assert_cause(&report, "Problem TrafficDropped: Traffic between nodes may fail instead; if so, --node n1");
 }
 
 #[test]
-fn a_cause_in_the_objects_is_not_repeated() {
+fn a_problem_that_explain_already_found_is_not_reported_twice() {
     let network = |(_, _, to, _): Path| (to != Name).then_some(REFUSED);
     assert_cause(&Cluster::new(2, 0, &[]).probe(None, network), "Problem NoPods: ");
     let mut unpublished = Cluster::new(2, 2, &[]);
@@ -405,7 +415,8 @@ fn every_failure_and_pair_of_failures_is_reported() {
     let paths = paths.into_inner();
     for (index, first) in paths.iter().enumerate() {
         for second in &paths[index..] {
-            let report = cluster.probe(Some(""), |path| (path == *first || path == *second).then_some(LOST));
+            let report =
+                cluster.probe(Some(""), |path| (path == *first || path == *second).then_some(TIMED_OUT));
             assert!(
                 report.check.findings.iter().any(|finding| finding.message.starts_with("Cannot")),
                 "{first:?} {second:?}"
@@ -430,10 +441,10 @@ fn the_size_of_a_plan_is_bounded() {
 fn the_sample_has_usable_nodes_with_and_without_endpoints() {
     let mut cluster = Cluster::new(9, 4, &[]);
     let reserved = json!({"taints": [{"key": "gpu", "effect": "NoSchedule"}]});
-    cluster.restrict(1, json!({"unschedulable": true}));
-    cluster.restrict(2, reserved.clone());
-    cluster.restrict(5, reserved);
-    cluster.restrict(
+    cluster.set_node_spec(1, json!({"unschedulable": true}));
+    cluster.set_node_spec(2, reserved.clone());
+    cluster.set_node_spec(5, reserved);
+    cluster.set_node_spec(
         6,
         json!({"taints": [{"key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule"}]}),
     );
@@ -499,7 +510,7 @@ fn only_the_services_own_tcp_addresses_are_targets() {
 }
 
 #[test]
-fn a_pod_has_no_labels_and_takes_names_as_arguments() {
+fn a_probe_pod_has_no_labels_and_gets_its_targets_as_arguments() {
     let template =
         Template { name: "probe".into(), deadline: Duration::from_secs(70), ..Template::default() };
     let pod = template.pod(0, &Cluster::new(1, 0, HEADLESS).plan().pods[0], Some("uid"));

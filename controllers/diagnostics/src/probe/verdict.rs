@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use service_api::service::type_of;
 
-use super::cause::{Cause, Evidence, is_local};
+use super::cause::{Cause, Evidence, is_same_node};
 use super::connection::{ClientKind, Connection, Outcome, TargetKind};
 use super::plan::{MAX_ENDPOINTS, Plan};
 use super::results::Results;
@@ -56,12 +56,12 @@ pub(super) fn findings(plan: &Plan, results: &Results, context: &Context) -> Vec
     let explains_losses =
         |finding: &Finding| finding.severity == Severity::Problem && finding.reason != Code::DNSFails.name();
     if !found.iter().any(explains_losses) {
-        found.extend(delays(results).or_else(|| single_failures(results)));
+        found.extend(check_delays(results).or_else(|| check_single_failures(results)));
     }
     found
 }
 
-fn delays(results: &Results) -> Option<Finding> {
+fn check_delays(results: &Results) -> Option<Finding> {
     let delayed: Vec<_> = results.connections.iter().filter(|connection| connection.is_delayed()).collect();
     if delayed.is_empty() {
         return None;
@@ -83,7 +83,7 @@ fn delays(results: &Results) -> Option<Finding> {
     })
 }
 
-fn single_failures(results: &Results) -> Option<Finding> {
+fn check_single_failures(results: &Results) -> Option<Finding> {
     let lossy: Vec<_> = results
         .connections
         .iter()
@@ -131,7 +131,7 @@ impl Fault<'_> {
                 "A headless Service does not translate ports, so clients must use the target port."
                     .to_owned(),
             ),
-            Cause::Filtered => self.filtered(),
+            Cause::PacketsDropped => self.packets_dropped(),
             Cause::CrossNode => self.cross_node(),
             Cause::InternalLocal => problem(
                 Code::LocalPolicyDrops,
@@ -140,7 +140,7 @@ impl Fault<'_> {
             Cause::ExternalLocal => self.external_local(),
             Cause::Proxy => self.proxy(),
             Cause::Hairpin => self.hairpin(),
-            Cause::NodePortFiltered | Cause::NodePortSilent => self.node_port(cause),
+            Cause::NodePortFiltered | Cause::NodePortTimesOut => self.node_port(cause),
             Cause::ExternalAddress => self.external_address(),
             Cause::Dns => self.dns(),
             Cause::Other => problem(
@@ -148,7 +148,7 @@ impl Fault<'_> {
                 "The client reported an error that is not a refusal, a timeout or a missing route.",
             ),
         };
-        let alternative = if self.may_be_backend(cause) { BACKEND_MAY_HANG } else { "" };
+        let alternative = if self.may_be_hanging_backend(cause) { BACKEND_MAY_HANG } else { "" };
         let message = format!("{} {reason}{alternative}", self.symptom());
         Some(code.finding(severity, message))
     }
@@ -161,11 +161,13 @@ impl Fault<'_> {
     }
 
     /// Whether a backend with a full accept queue would give the same results as `cause`.
-    fn may_be_backend(&self, cause: Cause) -> bool {
+    fn may_be_hanging_backend(&self, cause: Cause) -> bool {
         let timeouts = || self.failures.iter().filter(|failure| failure.outcome == Outcome::TimedOut);
         match cause {
             // The queue may have been full before the probe started.
-            Cause::Filtered => timeouts().any(|failure| failure.succeeded > 0 || !self.node_reaches(failure)),
+            Cause::PacketsDropped => {
+                timeouts().any(|failure| failure.succeeded > 0 || !self.node_reaches(failure))
+            }
             // A slow backend loses some connections, and has recovered by the time that it is tested again.
             Cause::CrossNode | Cause::NodeFirewall | Cause::Proxy | Cause::Hairpin => {
                 timeouts().any(|failure| failure.succeeded > 0 || !self.results.is_rechecked)
@@ -214,7 +216,7 @@ impl Fault<'_> {
         self.context.policies.as_ref().filter(|names| !names.is_empty()).map(listed)
     }
 
-    fn refused(&self) -> Reason {
+    fn refused(&self) -> Diagnosis {
         let inspected = self.results.listeners.as_ref().and_then(|(pod, sockets)| {
             Some((
                 pod,
@@ -279,9 +281,9 @@ impl Fault<'_> {
         }
     }
 
-    fn filtered(&self) -> Reason {
+    fn packets_dropped(&self) -> Diagnosis {
         let tried_locally = |failure: &Connection| {
-            self.evidence.any(TargetKind::Endpoint, |other| other.to == failure.to && is_local(other))
+            self.evidence.any(TargetKind::Endpoint, |other| other.to == failure.to && is_same_node(other))
         };
         let mut reason = match (self.policies(), &self.context.policies) {
             (Some(names), _) => format!(
@@ -320,7 +322,7 @@ impl Fault<'_> {
         })
     }
 
-    fn cross_node(&self) -> Reason {
+    fn cross_node(&self) -> Diagnosis {
         let name = |node: &Option<String>| node.clone().unwrap_or_default();
         let paths = self
             .failures
@@ -332,7 +334,7 @@ impl Fault<'_> {
         )
     }
 
-    fn node_firewall(&self) -> Reason {
+    fn node_firewall(&self) -> Diagnosis {
         let nodes = listed(self.failures.iter().filter_map(|failure| failure.to.node.as_ref()));
         let ports = listed(self.failures.iter().filter_map(|failure| failure.to.port));
         problem(
@@ -343,7 +345,7 @@ impl Fault<'_> {
         )
     }
 
-    fn external_local(&self) -> Reason {
+    fn external_local(&self) -> Diagnosis {
         let reason = "externalTrafficPolicy is Local, and that node has no ready endpoint.";
         if self.is_load_balancer() {
             (
@@ -356,7 +358,7 @@ impl Fault<'_> {
         }
     }
 
-    fn proxy(&self) -> Reason {
+    fn proxy(&self) -> Diagnosis {
         let nodes = listed(self.failures.iter().map(|failure| {
             failure.to.node.as_ref().or(failure.from.node.as_ref()).map_or("that node", String::as_str)
         }));
@@ -387,7 +389,7 @@ impl Fault<'_> {
         problem(Code::ProxyMissingOrStale, reason)
     }
 
-    fn hairpin(&self) -> Reason {
+    fn hairpin(&self) -> Diagnosis {
         let reason =
             "Other pods reach it, so connections fail when they lead back to the pod that made them.";
         match self.context.backend_egress.as_slice() {
@@ -402,8 +404,8 @@ impl Fault<'_> {
         }
     }
 
-    fn node_port(&self, cause: Cause) -> Reason {
-        let reason = if cause == Cause::NodePortSilent {
+    fn node_port(&self, cause: Cause) -> Diagnosis {
+        let reason = if cause == Cause::NodePortTimesOut {
             "The endpoints respond, so either a firewall, such as the node's FORWARD chain, drops the traffic or the proxy does not serve \
              that address; --host-network shows which."
         } else if self.is_intermittent() {
@@ -420,13 +422,13 @@ impl Fault<'_> {
             other.from.kind == ClientKind::Outside && other.is_reached()
         });
         // A reserved (tainted) node, such as a control plane node, may close its node ports on purpose.
-        let is_reserved = self
+        let is_tainted_node = self
             .all(|failure| self.evidence.plan.pods.iter().all(|task| task.client.node != failure.to.node));
-        let severity = if balancer_works && cause != Cause::NodePortSilent && !self.is_intermittent() {
+        let severity = if balancer_works && cause != Cause::NodePortTimesOut && !self.is_intermittent() {
             Severity::Note
         } else if !self.is_load_balancer()
-            && !is_reserved
-            && (self.fails_outside() || cause == Cause::NodePortSilent)
+            && !is_tainted_node
+            && (self.fails_outside() || cause == Cause::NodePortTimesOut)
         {
             Severity::Problem
         } else {
@@ -435,7 +437,7 @@ impl Fault<'_> {
         (Code::NodePortBlocked, severity, reason.to_owned())
     }
 
-    fn external_address(&self) -> Reason {
+    fn external_address(&self) -> Diagnosis {
         let ranges = self.evidence.plan.spec().load_balancer_source_ranges.as_deref().unwrap_or_default();
         let is_restricted = !ranges.is_empty() && !ranges.iter().any(|range| range.trim().ends_with("/0"));
         let code = Code::ExternalAddressUnreachable;
@@ -463,7 +465,7 @@ impl Fault<'_> {
         }
     }
 
-    fn dns(&self) -> Reason {
+    fn dns(&self) -> Diagnosis {
         let reason = if !self.all(|failure| failure.outcome != Outcome::WrongAddress) {
             format!(
                 "Cluster DNS returns {}, which is not an address of the Service.",
@@ -491,8 +493,8 @@ impl Fault<'_> {
 }
 
 /// A code, its severity, and the sentences that follow the symptom.
-type Reason = (Code, Severity, String);
+type Diagnosis = (Code, Severity, String);
 
-fn problem(code: Code, reason: impl Into<String>) -> Reason {
+fn problem(code: Code, reason: impl Into<String>) -> Diagnosis {
     (code, Severity::Problem, reason.into())
 }

@@ -97,8 +97,10 @@ impl FromStr for Edit {
 
     fn from_str(text: &str) -> Result<Self, EditError> {
         let (key, value) = text.split_once('=').ok_or_else(|| EditError::NoValue(text.to_owned()))?;
-        let wrong = |expected| EditError::Value { key: key.to_owned(), value: value.to_owned(), expected };
-        let count = |expected| value.parse().ok().filter(|n: &usize| *n > 0).ok_or_else(|| wrong(expected));
+        let invalid_value =
+            |expected| EditError::Value { key: key.to_owned(), value: value.to_owned(), expected };
+        let count =
+            |expected| value.parse().ok().filter(|n: &usize| *n > 0).ok_or_else(|| invalid_value(expected));
         let (kind, rest) = key.split_once('.').unwrap_or((key, ""));
         match (kind, rest) {
             ("max-endpoints-per-slice", "") => count("positive number").map(Self::MaxEndpointsPerSlice),
@@ -106,29 +108,29 @@ impl FromStr for Edit {
                 let nodes = value.parse().ok().filter(|nodes| (1..=MAX_NODES).contains(nodes));
                 Ok(Self::Zone {
                     name: name.to_owned(),
-                    nodes: nodes.ok_or_else(|| wrong("number of nodes from 1 to 5000"))?,
+                    nodes: nodes.ok_or_else(|| invalid_value("number of nodes from 1 to 5000"))?,
                 })
             }
             ("node", name) if !name.is_empty() => match (value, value.strip_prefix("zone:")) {
                 ("drained", _) => Ok(Self::Drain(name.to_owned())),
                 ("gone", _) => Ok(Self::NodeGone(name.to_owned())),
                 (_, Some(zone)) => Ok(Self::NodeZone { node: name.to_owned(), zone: zone.to_owned() }),
-                _ => Err(wrong("node change: expected drained, gone or zone:ZONE")),
+                _ => Err(invalid_value("node change: expected drained, gone or zone:ZONE")),
             },
             ("servicecidr", name) if !name.is_empty() => {
                 let cidrs: Result<Vec<IpNet>, _> = value.split(',').map(|cidr| cidr.trim().parse()).collect();
-                let cidrs = cidrs.map_err(|_| wrong("list of CIDRs such as 10.96.0.0/20"))?;
+                let cidrs = cidrs.map_err(|_| invalid_value("list of CIDRs such as 10.96.0.0/20"))?;
                 Ok(Self::Cidr { name: name.to_owned(), cidrs })
             }
-            ("service", rest) if rest.contains('/') => of_service(rest, value).ok_or_else(|| {
-                wrong("Service change: expected dual-stack, external-name:HOST or .FIELD=VALUE")
+            ("service", rest) if rest.contains('/') => parse_service_edit(rest, value).ok_or_else(|| {
+                invalid_value("Service change: expected dual-stack, external-name:HOST or .FIELD=VALUE")
             }),
             _ => Err(EditError::Key(key.to_owned())),
         }
     }
 }
 
-fn of_service(rest: &str, value: &str) -> Option<Edit> {
+fn parse_service_edit(rest: &str, value: &str) -> Option<Edit> {
     let (service, path) = rest.split_once('.').unwrap_or((rest, ""));
     let (namespace, name) = service.split_once('/').filter(|(_, name)| !name.is_empty())?;
     let change = match (path, value.strip_prefix("external-name:")) {

@@ -22,9 +22,9 @@ use crate::explain::report::{AddressFacts, Origin};
 use crate::explain::snapshot::Snapshot;
 use crate::words::listed;
 
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// The label that the nodes of a lab cluster have if the lab was started without `--network`. Such a lab runs no announcer.
-const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
+const NO_NETWORK_LABEL: &str = "lab.service-controller-manager.io/no-network";
 
 /// The load balancer pools of a snapshot, and the addresses that they would assign once the snapshot's manifests are applied.
 pub(crate) struct Balancers<'a> {
@@ -42,16 +42,16 @@ impl<'a> Balancers<'a> {
         let mut planned = BTreeMap::new();
         let can_plan = !related.pools.is_empty() && !related.pools.is_incomplete;
         for (key, service) in services().filter(|_| can_plan) {
-            let held = virtual_addresses(service);
+            let current_addresses = virtual_addresses(service);
             let is_foreign = !ingress(service).is_empty()
                 && recorded_pools(service).next().is_none()
-                && held.iter().all(|address| allocator.pool_of(*address).is_none());
+                && current_addresses.iter().all(|address| allocator.pool_of(*address).is_none());
             let is_managed =
                 condition(service, ASSIGNED_CONDITION).is_some() || (is_served(service, None) && !is_foreign);
             if is_managed && (related.has_pool_manifests || related.changed.contains(key)) {
                 let name_only = || [("kubernetes.io/metadata.name".to_owned(), key.0.clone())].into();
                 let namespace = related.namespace_labels.get(&key.0).cloned().unwrap_or_else(name_only);
-                let assignment = allocator.plan(service, &held, &namespace, now);
+                let assignment = allocator.plan(service, &current_addresses, &namespace, now);
                 allocator.set_service(service, &assignment.addresses, now);
                 planned.insert(key, assignment);
             }
@@ -100,7 +100,7 @@ impl<'a> Balancers<'a> {
     }
 
     /// Returns the reason why an unused address of a pool cannot be assigned to a new Service, or `None` if nothing prevents that.
-    pub(crate) fn obstacle(&self, address: IpAddr) -> Option<String> {
+    pub(crate) fn why_unassignable(&self, address: IpAddr) -> Option<String> {
         let spec = ServiceSpec { load_balancer_ip: Some(address.to_string()), ..ServiceSpec::default() };
         let service = Service { spec: Some(spec), ..Service::default() };
         let problem = self.allocator.plan(&service, &[], &Labels::new(), self.now).problem?;
@@ -125,7 +125,7 @@ impl<'a> Balancers<'a> {
             return Vec::new();
         }
         let addresses = self.addresses(key, service);
-        let assignment = self.assignment(key, service).map(|(reason, message, is_proven)| {
+        let assignment = self.assignment_failure(key, service).map(|(reason, message, is_proven)| {
             if addresses.is_empty() && ingress(service).is_empty() {
                 let message = format!("The Service gets no external address ({reason}): {message}.");
                 let finding = Code::AddressNotAssigned.problem_if(is_proven, message);
@@ -139,7 +139,7 @@ impl<'a> Balancers<'a> {
                     .warning(format!("The external address is disputed ({reason}): {message}."))
             }
         });
-        assignment.into_iter().chain(self.announcement(key, service, &addresses)).collect()
+        assignment.into_iter().chain(self.check_announcement(key, service, &addresses)).collect()
     }
 
     /// Whether the Service was planned and got no address because no suitable pool exists, so that adding a pool would help.
@@ -151,7 +151,7 @@ impl<'a> Balancers<'a> {
     }
 
     /// Returns the reason and message of a failed assignment, and whether the inputs that the failure depends on are known.
-    fn assignment<'s>(&'s self, key: &Key, service: &'s Service) -> Option<(&'s str, &'s str, bool)> {
+    fn assignment_failure<'s>(&'s self, key: &Key, service: &'s Service) -> Option<(&'s str, &'s str, bool)> {
         let Some(planned) = self.planned.get(key) else {
             let stored =
                 condition(service, ASSIGNED_CONDITION).filter(|stored| stored.reason != "Assigned")?;
@@ -174,15 +174,17 @@ impl<'a> Balancers<'a> {
         Some((problem.reason.as_str(), &problem.message, is_proven))
     }
 
-    fn announcement(&self, key: &Key, service: &Service, addresses: &[IpAddr]) -> Option<Finding> {
+    fn check_announcement(&self, key: &Key, service: &Service, addresses: &[IpAddr]) -> Option<Finding> {
         let subject = listed(Some(addresses).filter(|all| !all.is_empty())?);
         let (is_planned, has_bgp) = (self.planned.contains_key(key), self.snapshot.related.pools.has_bgp);
         if let Some(stored) = condition(service, ANNOUNCED_CONDITION).filter(|_| !is_planned) {
             if stored.status == "True" {
-                return self.without_announcers(&subject).or_else(|| self.degraded(key, &stored.message));
+                return self
+                    .check_announcer_pods(&subject)
+                    .or_else(|| self.check_degraded_announcer(key, &stored.message));
             }
             let is_expected = has_bgp && stored.reason == "NoAdvertisement";
-            let excluded = self.excluded_nodes().filter(|_| !stored.message.contains(EXCLUDED));
+            let excluded = self.excluded_nodes().filter(|_| !stored.message.contains(EXCLUDE_LABEL));
             let message = format!(
                 "The condition Announced is false ({}): {}.{}",
                 stored.reason,
@@ -201,7 +203,7 @@ impl<'a> Balancers<'a> {
             condition(service, ASSIGNED_CONDITION).is_some_and(|stored| stored.status == "True");
         addresses.iter().find_map(cause).or_else(|| {
             let nodes = &self.snapshot.related.pools.nodes;
-            if nodes.values().any(|node| node.metadata.labels.contains_key(NO_NETWORK)) {
+            if nodes.values().any(|node| node.metadata.labels.contains_key(NO_NETWORK_LABEL)) {
                 return None;
             }
             (is_assigned && !is_planned && !has_bgp && !self.snapshot.related.changed.contains(key)).then(|| {
@@ -218,7 +220,7 @@ impl<'a> Balancers<'a> {
     /// Warns if the cluster has no announcer pod, because the last announcer to stop leaves the condition Announced true.
     ///
     /// A lab cluster is exempt, because it runs announcers without pods.
-    fn without_announcers(&self, subject: &str) -> Option<Finding> {
+    fn check_announcer_pods(&self, subject: &str) -> Option<Finding> {
         let related = &self.snapshot.related;
         (related.lacks_announcers && !related.pools.nodes.values().any(Node::is_simulated)).then(|| {
             Code::AddressNotAnnounced.warning(format!(
@@ -232,7 +234,7 @@ impl<'a> Balancers<'a> {
     ///
     /// Such an announcer leaves the condition Announced true, and repeats the condition's message in a warning Event. The condition's
     /// message changes when the fault ends, so an Event that has the same message is still current.
-    fn degraded(&self, key: &Key, message: &str) -> Option<Finding> {
+    fn check_degraded_announcer(&self, key: &Key, message: &str) -> Option<Finding> {
         let event = self.snapshot.warnings.get(&ObjectId::service(key))?;
         (event.message == message).then(|| {
             Code::AddressNotAnnounced.warning(format!(
@@ -241,15 +243,17 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Returns a sentence that names the nodes that do not announce addresses because they have the label `EXCLUDED`. kubeadm sets that
+    /// Returns a sentence that names the nodes that do not announce addresses because they have the label `EXCLUDE_LABEL`. kubeadm sets that
     /// label on control plane nodes.
     fn excluded_nodes(&self) -> Option<String> {
         let nodes = self.snapshot.related.pools.nodes.iter();
         let names = listed(
-            nodes.filter(|(_, node)| node.metadata.labels.contains_key(EXCLUDED)).map(|(name, _)| name),
+            nodes.filter(|(_, node)| node.metadata.labels.contains_key(EXCLUDE_LABEL)).map(|(name, _)| name),
         );
         (!names.is_empty()).then(|| {
-            format!(" Nodes with the label {EXCLUDED} are not eligible without --ignore-exclude-lb: {names}.")
+            format!(
+                " Nodes with the label {EXCLUDE_LABEL} are not eligible without --ignore-exclude-lb: {names}."
+            )
         })
     }
 
@@ -292,9 +296,9 @@ impl<'a> Balancers<'a> {
                 is_load_balancer_pool,
             ))
         } else {
-            selected.all(|node| node.contains_key(EXCLUDED)).then(|| {
+            selected.all(|node| node.contains_key(EXCLUDE_LABEL)).then(|| {
                 let why = format!(
-                    "every node that {pool} may use has the label {EXCLUDED}; remove it, or pass --ignore-exclude-lb"
+                    "every node that {pool} may use has the label {EXCLUDE_LABEL}; remove it, or pass --ignore-exclude-lb"
                 );
                 not_announced(subject, "NoEligibleNode", &why, false)
             })
@@ -309,12 +313,12 @@ impl<'a> Balancers<'a> {
             .collect();
         ranges.sort_by_key(|(range, _)| range.first);
         let mut overlapping = BTreeSet::new();
-        let mut furthest: Option<(IpAddr, usize)> = None;
+        let mut highest_end: Option<(IpAddr, usize)> = None;
         for (range, position) in ranges {
-            if let Some((_, other)) = furthest.filter(|(last, _)| range.first <= *last) {
+            if let Some((_, other)) = highest_end.filter(|(last, _)| range.first <= *last) {
                 overlapping.extend([other, position]);
             }
-            furthest = furthest.max(Some((range.last, position)));
+            highest_end = highest_end.max(Some((range.last, position)));
         }
         overlapping
     }
@@ -334,12 +338,12 @@ impl<'a> Balancers<'a> {
         let valid = self.allocator.pools().enumerate().filter_map(move |(position, pool)| {
             // To compute a pool's usage, an allocator compares the pool with all other pools. To avoid that cost, a pool without overlaps
             // is put into an allocator by itself.
-            let mut alone = LoadBalancers::default();
+            let mut single_pool_allocator = LoadBalancers::default();
             let allocator = if overlapping.contains(&position) {
                 &self.allocator
             } else {
-                alone.set_pools(vec![pool.clone()], exclusions.clone(), self.now);
-                &alone
+                single_pool_allocator.set_pools(vec![pool.clone()], exclusions.clone(), self.now);
+                &single_pool_allocator
             };
             let usage = allocator.usage(pool.kind, &pool.name, self.now)?;
             let faults = usage.faults.iter().map(|fault| match fault.reason {

@@ -21,12 +21,12 @@ pub(super) struct Client<'s> {
     setting: &'s Setting,
     host: &'s str,
     port: Option<u16>,
-    link: Link,
+    host_match: HostMatch,
 }
 
 /// How a host name relates to the Service.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Link {
+enum HostMatch {
     Exact,
     ClusterIp,
     /// The host name is the DNS name of a single pod of the Service.
@@ -46,19 +46,26 @@ pub(super) fn index<'s>(lookup: &Lookup<'s>) -> (Clients<'s>, Vec<(Application<'
             let configuration = app.configuration(container);
             for setting in configuration.settings() {
                 let Meaning::Remote { host, implied_port } = &setting.meaning else { continue };
-                let implied_port = implied_port.filter(|_| !configuration.is_prefix(setting));
+                let implied_port = implied_port.filter(|_| !configuration.is_port_appended(setting));
                 let port = configuration.port_of(setting).or(implied_port);
                 let service = if is_loopback(host) {
-                    instead_of_localhost(lookup, app, setting, port).map(|key| (key, Link::Localhost))
+                    service_meant_by_localhost(lookup, app, setting, port)
+                        .map(|key| (key, HostMatch::Localhost))
                 } else {
                     *resolved
                         .entry((app.namespace, host, port))
                         .or_insert_with(|| resolve(lookup, app.namespace, host, port))
                 };
-                if let Some((key, link)) =
-                    service.filter(|(_, link)| *link != Link::WrongName || !app.profile.custom_dns)
+                if let Some((key, host_match)) = service
+                    .filter(|(_, host_match)| *host_match != HostMatch::WrongName || !app.profile.custom_dns)
                 {
-                    clients.entry(key).or_default().push(Client { app: *app, setting, host, port, link });
+                    clients.entry(key).or_default().push(Client {
+                        app: *app,
+                        setting,
+                        host,
+                        port,
+                        host_match,
+                    });
                 } else {
                     unresolved.push((*app, host.as_str()));
                 }
@@ -68,20 +75,20 @@ pub(super) fn index<'s>(lookup: &Lookup<'s>) -> (Clients<'s>, Vec<(Application<'
     (clients, unresolved)
 }
 
-/// The Service that a pod in the namespace `home` reaches by a host name, or that it was probably meant to reach.
+/// The Service that a pod in the namespace `client_namespace` reaches by a host name, or that it was probably meant to reach.
 fn resolve<'s>(
     lookup: &Lookup<'s>,
-    home: &'s str,
+    client_namespace: &'s str,
     host: &'s str,
     port: Option<u16>,
-) -> Option<(&'s Key, Link)> {
+) -> Option<(&'s Key, HostMatch)> {
     if let Ok(ip) = host.parse() {
         let value = Value::Address(ip);
         let holders = lookup
             .holders
             .get(&value)
             .filter(|_| !lookup.snapshot.related.example_values.contains(&value))?;
-        return Some((*holders.first()?, Link::ClusterIp));
+        return Some((*holders.first()?, HostMatch::ClusterIp));
     }
     // A multi-cluster Service may be exported by any cluster.
     if host.ends_with(".clusterset.local") {
@@ -94,15 +101,15 @@ fn resolve<'s>(
     let end = labels.iter().skip(1).position(|label| *label == "svc").map(|position| position + 1);
     let (pod, name, namespace) = match (&labels[..end.unwrap_or(labels.len())], end) {
         (&[name], Some(_)) | (&[name, .., "cluster", "local"], None) => {
-            return Some((names.anywhere(name, home)?, Link::WrongName));
+            return Some((names.anywhere(name, client_namespace)?, HostMatch::WrongName));
         }
-        (&[name], None) => (None, name, home),
+        (&[name], None) => (None, name, client_namespace),
         (&[pod, name], None)
             if exact(name, pod).is_none()
                 && pod.ends_with(|c: char| c.is_ascii_digit())
                 && pod.contains('-') =>
         {
-            (Some(pod), name, home)
+            (Some(pod), name, client_namespace)
         }
         (&[name, namespace], _) => (None, name, namespace),
         (&[pod, name, namespace], _) => (Some(pod), name, namespace),
@@ -117,32 +124,36 @@ fn resolve<'s>(
                 || strsim::osa_distance(domain, "cluster.local") <= 2);
         return Some((
             key,
-            if is_mistyped { Link::WrongName } else { pod.map_or(Link::Exact, |_| Link::Pod) },
+            if is_mistyped { HostMatch::WrongName } else { pod.map_or(HostMatch::Exact, |_| HostMatch::Pod) },
         ));
     }
     // A dotted name without `svc` may be a host outside the cluster. The name may also refer to a namespace that was not read.
-    let is_read = namespace == home || names.has_namespace(namespace);
+    let is_namespace_read = namespace == client_namespace || names.has_namespace(namespace);
     let is_pod = lookup
         .snapshot
         .index
-        .namespace(home)
+        .namespace(client_namespace)
         .is_some_and(|space| space.pods.get(host).is_some_and(|(pod, _)| pod.hostname.is_some()));
     if name == "kubernetes"
         || (is_pod && port.is_none())
         || lookup.snapshot.related.operators.may_create_service(namespace, name)
         || !lookup.snapshot.has_all_services()
-        || (!is_read && end.is_none() && namespace != "default")
+        || (!is_namespace_read && end.is_none() && namespace != "default")
     {
         return None;
     }
-    let elsewhere =
-        names.anywhere(name, home).filter(|key| is_read || lookup.snapshot.related.created.contains(*key));
+    let elsewhere = names
+        .anywhere(name, client_namespace)
+        .filter(|key| is_namespace_read || lookup.snapshot.related.created.contains(*key));
     let of_workload = || lookup.services_of(lookup.workload(namespace, name)?).next();
-    Some((elsewhere.or_else(|| names.similar(namespace, name, port)).or_else(of_workload)?, Link::WrongName))
+    Some((
+        elsewhere.or_else(|| names.similar(namespace, name, port)).or_else(of_workload)?,
+        HostMatch::WrongName,
+    ))
 }
 
 /// The Service that a variable such as `DB_HOST=localhost` should probably point at, if the pod itself runs no such server.
-fn instead_of_localhost<'s>(
+fn service_meant_by_localhost<'s>(
     lookup: &Lookup<'s>,
     app: &Application<'s>,
     setting: &Setting,
@@ -152,10 +163,10 @@ fn instead_of_localhost<'s>(
     let is_variable = setting.name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
     let port =
         port.or_else(|| image_ports(&setting.name.split('_').next()?.to_lowercase()).first().copied())?;
-    let is_link = is_for_browser(&setting.key)
+    let is_browser_url = is_for_browser(&setting.key)
         || ["baseurl", "rooturl", "siteurl"].iter().any(|end| setting.key.ends_with(end));
     if !is_variable
-        || is_link
+        || is_browser_url
         || app.profile.host_network
         || container.ports.contains(&port)
         || matches!(port, 80 | 443)
@@ -168,17 +179,17 @@ fn instead_of_localhost<'s>(
 pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     let clients = case.lookup.clients.get(case.key).map_or(&[][..], Vec::as_slice);
     let mut last = None;
-    let findings = clients.iter().filter_map(|client| Some((client, of_client(case, client)?)));
+    let findings = clients.iter().filter_map(|client| Some((client, check_client(case, client)?)));
     let distinct = findings.filter(|(client, finding)| {
         let key = (&client.app.pod.name, finding.reason);
         last.replace(key) != Some(key)
     });
     found.extend(distinct.map(|(_, finding)| finding).take(MAX_FINDINGS));
-    found.extend(peers(case, clients));
+    found.extend(check_peer_discovery(case, clients));
 }
 
 /// Reports an init container that waits for a Service whose only backends are the pods of the init container's own workload.
-pub(super) fn deadlock(case: &Case<'_, '_>) -> Option<Finding> {
+pub(super) fn check_init_deadlock(case: &Case<'_, '_>) -> Option<Finding> {
     let [app] = &case.applications[..] else { return None };
     let full_name = format!("{}.{}.svc.cluster.local.", case.key.1, case.key.0);
     let needs_ready_pod = case.explanation.service.headless && !case.service.publish_not_ready;
@@ -192,7 +203,7 @@ pub(super) fn deadlock(case: &Case<'_, '_>) -> Option<Finding> {
     )))
 }
 
-fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
+fn check_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     let message = |why: &str| {
         let port = client.port.map(|port| format!(":{port}")).unwrap_or_default();
         let location = if **client.app.namespace == case.key.0 {
@@ -208,7 +219,7 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
         )
     };
     let (namespace, name) = case.key;
-    if client.link == Link::ClusterIp {
+    if client.host_match == HostMatch::ClusterIp {
         return wrong_port(case, client).map(|why| Code::ClientPortMismatch.warning(message(&why)));
     }
     if is_for_browser(&client.setting.key) {
@@ -217,10 +228,12 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
                 .warning(message("but that variable is for the browser, which cannot resolve Service names")),
         );
     }
-    let wrong_host = match client.link {
-        Link::WrongName => Some(format!("which names no known Service. This one is {name}.{namespace}.svc")),
-        Link::Localhost => Some(format!("which is its own pod. This Service is {name}.{namespace}.svc")),
-        Link::Pod
+    let wrong_host = match client.host_match {
+        HostMatch::WrongName => {
+            Some(format!("which names no known Service. This one is {name}.{namespace}.svc"))
+        }
+        HostMatch::Localhost => Some(format!("which is its own pod. This Service is {name}.{namespace}.svc")),
+        HostMatch::Pod
             if !case.pods.is_empty()
                 && !case.pods.iter().any(|pod| pod.subdomain.as_deref() == Some(name)) =>
         {
@@ -232,10 +245,10 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     };
     if let Some(why) = wrong_host {
         let finding = Code::ClientHostMismatch.warning(message(&why));
-        if client.link != Link::WrongName {
+        if client.host_match != HostMatch::WrongName {
             return Some(finding);
         }
-        return Some(absence::weigh(case.snapshot, &client.app.id(), named_service(case, client), finding));
+        return Some(absence::weigh(case.snapshot, &client.app.id(), missing_service(case, client), finding));
     }
     let connects = client.port.is_some() || client.setting.key.ends_with("host");
     if let Some(setting) = client.app.profile.node_dns.filter(|_| connects && !client.app.profile.custom_dns)
@@ -251,11 +264,11 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     if client.setting.key.contains("advertise") {
         return None;
     }
-    isolation::between(case, &client.app, client.port, &message)
+    isolation::check_client_access(case, &client.app, client.port, &message)
 }
 
 /// Describes the missing Service that a client's wrong host name literally refers to.
-fn named_service<'a>(case: &Case<'a, '_>, client: &Client<'a>) -> Absent<'a> {
+fn missing_service<'a>(case: &Case<'a, '_>, client: &Client<'a>) -> Absent<'a> {
     let mut labels = client.host.split('.').take_while(|label| !matches!(*label, "svc" | "cluster"));
     let name = labels.next().unwrap_or_default();
     let namespace = labels.last().unwrap_or(client.app.namespace);
@@ -268,7 +281,7 @@ fn wrong_port(case: &Case<'_, '_>, client: &Client<'_>) -> Option<String> {
     let targets = || case.service.ports.iter().map(|port| server?.target(port));
     let position = all.iter().position(|port| port.port == i32::from(wanted));
     let is_target = targets().any(|target| target == Some(wanted));
-    if case.explanation.service.headless || client.link == Link::Pod {
+    if case.explanation.service.headless || client.host_match == HostMatch::Pod {
         let target = targets().nth(position?)?.filter(|_| !is_target)?;
         return Some(format!("but that name resolves to the pods, whose port is {target}"));
     }
@@ -285,12 +298,13 @@ fn wrong_port(case: &Case<'_, '_>, client: &Client<'_>) -> Option<String> {
 }
 
 /// Reports pods that find each other through a headless Service. Such pods cannot resolve each other's names until they are ready.
-fn peers(case: &Case<'_, '_>, clients: &[Client<'_>]) -> Option<Finding> {
+fn check_peer_discovery(case: &Case<'_, '_>, clients: &[Client<'_>]) -> Option<Finding> {
     if !case.explanation.service.headless || case.service.publish_not_ready {
         return None;
     }
     let peer = clients.iter().find(|client| {
-        (client.link == Link::Pod || (client.link == Link::Exact && !client.app.pod.ready))
+        (client.host_match == HostMatch::Pod
+            || (client.host_match == HostMatch::Exact && !client.app.pod.ready))
             && !client.app.is_proven_ready()
             && case.lookup.selects(case.key, &client.app)
             && client.app.profile.containers.iter().any(|container| container.has_probe("readinessProbe"))

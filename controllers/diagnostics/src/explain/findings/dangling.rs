@@ -27,9 +27,9 @@ pub(crate) struct Dangling<'s> {
 
 /// An index of items by namespace and label, so that a selector need not be tested against every item. Every item is also indexed under the
 /// empty namespace.
-struct Labeled<'a, T>(HashMap<(&'a str, &'a str, &'a str), Vec<T>>);
+struct LabelIndex<'a, T>(HashMap<(&'a str, &'a str, &'a str), Vec<T>>);
 
-impl<'a, T: Copy> Labeled<'a, T> {
+impl<'a, T: Copy> LabelIndex<'a, T> {
     fn add(&mut self, namespace: &'a str, labels: impl Iterator<Item = (&'a str, &'a str)>, item: T) {
         for (key, value) in labels.chain([("", "")]) {
             for namespace in [namespace, ""] {
@@ -57,17 +57,17 @@ fn required_labels(selector: &Selector) -> impl Iterator<Item = (&str, &str)> {
 pub(super) fn all<'s>(lookup: &Lookup<'s>) -> Vec<Dangling<'s>> {
     let mut findings = Vec::new();
     if lookup.snapshot.knows(Kind::Service) && lookup.snapshot.has_all_services() {
-        references(lookup, &mut findings);
-        monitors(lookup, &mut findings);
-        endpoints(lookup, &mut findings);
-        clients(lookup, &mut findings);
+        check_references(lookup, &mut findings);
+        check_monitors(lookup, &mut findings);
+        check_endpoints(lookup, &mut findings);
+        check_clients(lookup, &mut findings);
     }
     for (id, source) in lookup.snapshot.related.sources.iter().filter(|(id, _)| id.kind != "Service") {
         let finding = unknown_codes(&source.ignored);
         findings.extend(finding.map(|finding| Dangling { object: id.clone(), finding, service: None }));
     }
-    policies(lookup, &mut findings);
-    components(lookup, &mut findings);
+    check_policies(lookup, &mut findings);
+    check_node_agents(lookup, &mut findings);
     findings.sort_by(|a, b| (a.service, &a.object).cmp(&(b.service, &b.object)));
     findings
 }
@@ -79,16 +79,16 @@ fn suggestion<'s>(lookup: &Lookup<'s>, namespace: &'s str, name: &'s str) -> (Op
     (key, key.map(|(namespace, name)| format!(" The closest is {namespace}/{name}.")).unwrap_or_default())
 }
 
-fn references<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
+fn check_references<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     let snapshot = lookup.snapshot;
     for (id, references) in &snapshot.related.references {
         let keys: BTreeSet<&Key> = references.iter().map(|reference| &reference.service).collect();
         for (namespace, name) in keys.into_iter().filter(|key| !snapshot.services.contains_key(*key)) {
             let (service, hint) = suggestion(lookup, namespace, name);
-            let is_read = *namespace == id.key.0 || lookup.names().has_namespace(namespace);
+            let is_namespace_read = *namespace == id.key.0 || lookup.names().has_namespace(namespace);
             // A VirtualService may also route to a ServiceEntry.
-            if (!is_read && snapshot.of_server)
-                || (service.is_none() && (!is_read || id.kind == "VirtualService"))
+            if (!is_namespace_read && snapshot.of_server)
+                || (service.is_none() && (!is_namespace_read || id.kind == "VirtualService"))
             {
                 continue;
             }
@@ -112,16 +112,16 @@ fn references<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
 /// similar name.
 ///
 /// Each missing Service is reported on only one of its clients.
-fn clients<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
+fn check_clients<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     let mut missing = BTreeMap::new();
     for (app, host) in &lookup.unresolved {
-        let Some(inside) = host.strip_suffix(".svc.cluster.local").or(host.strip_suffix(".svc")) else {
+        let Some(host_prefix) = host.strip_suffix(".svc.cluster.local").or(host.strip_suffix(".svc")) else {
             continue;
         };
-        let mut labels = inside.rsplit('.');
+        let mut labels = host_prefix.rsplit('.');
         let (Some(namespace), Some(name)) = (labels.next(), labels.next()) else { continue };
-        let is_read = namespace == &**app.namespace || lookup.names().has_namespace(namespace);
-        if is_read
+        let is_namespace_read = namespace == &**app.namespace || lookup.names().has_namespace(namespace);
+        if is_namespace_read
             && name != "kubernetes"
             && !lookup.snapshot.related.operators.may_create_service(namespace, name)
         {
@@ -140,8 +140,8 @@ fn clients<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     }));
 }
 
-fn monitors<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
-    let (snapshot, mut index) = (lookup.snapshot, Labeled(HashMap::default()));
+fn check_monitors<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
+    let (snapshot, mut index) = (lookup.snapshot, LabelIndex(HashMap::default()));
     for entry @ (key, service) in
         snapshot.services.iter().take_while(|_| !snapshot.related.monitors.is_empty())
     {
@@ -196,9 +196,9 @@ fn monitors<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
                 "The selector {} matches the labels of no Service in the namespaces that it covers.{hint}",
                 monitor.description
             );
-            let is_read =
+            let is_namespace_read =
                 |namespace: &String| *namespace == id.key.0 || lookup.names().has_namespace(namespace);
-            if snapshot.of_server && !monitor.namespaces.iter().all(is_read) {
+            if snapshot.of_server && !monitor.namespaces.iter().all(is_namespace_read) {
                 continue;
             }
             let code = Code::MonitorSelectsNothing;
@@ -233,7 +233,7 @@ fn undeclared_target<'s>(
     pods().next().and(services.first()).map(|(key, _)| (*key, port))
 }
 
-fn endpoints<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
+fn check_endpoints<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     for (namespace, space) in &lookup.snapshot.index.namespaces {
         for (name, object) in &space.endpoints {
             if object.ready > 0 && !object.is_lock() && !space.services.contains_key(name) {
@@ -250,12 +250,12 @@ fn endpoints<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     }
 }
 
-fn policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
+fn check_policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     let related = &lookup.snapshot.related;
     if related.policies.is_empty() {
         return;
     }
-    let mut index: Labeled<'_, &Labels> = Labeled(HashMap::default());
+    let mut index: LabelIndex<'_, &Labels> = LabelIndex(HashMap::default());
     let spaces = lookup.snapshot.index.namespaces.iter();
     let of_pods = spaces
         .flat_map(|(namespace, space)| space.pods.by_labels().map(|(labels, _)| (&**namespace, labels)));
@@ -270,7 +270,7 @@ fn policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
         let is_unused =
             |selector| !index.candidates(namespace, selector).iter().any(|labels| selects(selector, labels));
         let rules = policy.ingress.iter().chain(&policy.egress).flatten();
-        let mut local =
+        let mut same_namespace_peers =
             rules.flat_map(|rule| &rule.peers).filter(|peer| lookup.advice && peer.namespaces.is_none());
         let code = Code::NetworkPolicySelectsNothing;
         let finding = if is_unused(&policy.selector) {
@@ -283,7 +283,8 @@ fn policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
                     .with_fix(Fix::CheckOnCluster),
                 None => code.note("spec.podSelector matches no pods, so the policy has no effect."),
             }
-        } else if let Some(peer) = local.find(|peer| peer.pods.as_ref().is_some_and(is_unused)) {
+        } else if let Some(peer) = same_namespace_peers.find(|peer| peer.pods.as_ref().is_some_and(is_unused))
+        {
             code.note(format!("A rule allows {}, but there are none.", peer.description))
         } else {
             continue;
@@ -298,7 +299,7 @@ fn policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
 
 /// Reports failing pods of the node agents that every Service depends on. Cluster DNS is not checked here, because it has a Service that
 /// gets its own findings.
-fn components<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
+fn check_node_agents<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     const AGENTS: [&str; 8] = [
         "service-node-proxy",
         "service-announcer",

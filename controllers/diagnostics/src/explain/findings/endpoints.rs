@@ -35,7 +35,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
                 Code::ExternalNameIsIP.problem(message)
             });
         }
-        alias(case, name, findings);
+        check_external_name(case, name, findings);
         findings.push(
             Code::ExternalName.note(format!("The Service is a DNS alias for {name} and has no endpoints.")),
         );
@@ -43,20 +43,20 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         findings.push(
             Code::NoSelector.note("The Service has no selector, so its endpoints are managed separately."),
         );
-        published(case, findings);
-        findings.extend(chained(case));
+        check_published_endpoints(case, findings);
+        findings.extend(check_cluster_ip_as_endpoint(case));
     } else if case.snapshot.related.manual_endpoints.contains(case.key)
-        && (case.pods.is_empty() || lists_others(case))
+        && (case.pods.is_empty() || lists_non_pod_address(case))
     {
         let message =
             "The Service has a selector, so the controller replaces the addresses in its Endpoints manifest.";
         let code = Code::EndpointsOverwritten;
         findings.push(if case.pods.is_empty() { code.problem(message) } else { code.warning(message) });
     } else if !case.snapshot.knows_state_of_pods(case.service) && !case.is_changed() {
-        published(case, findings);
+        check_published_endpoints(case, findings);
     }
     if !case.is_changed() {
-        drift(case, findings);
+        check_drift(case, findings);
     }
     if case.service.hinting() != Hinting::Off && case.snapshot.knows_nodes() {
         let withheld =
@@ -69,15 +69,15 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
 }
 
 /// Whether the Endpoints object in the input has an address that no selected pod has.
-fn lists_others(case: &Case<'_, '_>) -> bool {
-    let of_pods: foldhash::HashSet<_> = case.pods.iter().flat_map(|pod| &pod.ips).collect();
+fn lists_non_pod_address(case: &Case<'_, '_>) -> bool {
+    let pod_ips: foldhash::HashSet<_> = case.pods.iter().flat_map(|pod| &pod.ips).collect();
     let subsets = case.snapshot.subsets.get(case.key).into_iter().flatten();
     subsets
         .flat_map(|subset| subset.ready.iter().chain(&subset.not_ready))
-        .any(|address| !of_pods.contains(&address.ip))
+        .any(|address| !pod_ips.contains(&address.ip))
 }
 
-fn alias(case: &Case<'_, '_>, name: &str, findings: &mut Vec<Finding>) {
+fn check_external_name(case: &Case<'_, '_>, name: &str, findings: &mut Vec<Finding>) {
     let incomplete = match name.split('.').collect::<Vec<_>>()[..] {
         [_] | [.., "svc"] => true,
         [service, namespace] => {
@@ -107,7 +107,7 @@ fn alias(case: &Case<'_, '_>, name: &str, findings: &mut Vec<Finding>) {
 }
 
 /// Returns a sentence about an Endpoints or EndpointSlice manifest that is in this Service's namespace but belongs to no Service.
-fn unattached(case: &Case<'_, '_>) -> Option<String> {
+fn orphaned_manifest_hint(case: &Case<'_, '_>) -> Option<String> {
     const MAX_SEARCHED: usize = 50;
     let mut backends = case.snapshot.related.manual_backends.get(&case.key.0)?.iter().take(MAX_SEARCHED);
     let (object, service) = backends
@@ -120,7 +120,7 @@ fn unattached(case: &Case<'_, '_>) -> Option<String> {
 }
 
 /// For a Service without a selector, returns a sentence that gives the pod labels of the workload that has the same name.
-fn namesake(case: &Case<'_, '_>) -> Option<String> {
+fn same_name_workload_hint(case: &Case<'_, '_>) -> Option<String> {
     let (namespace, name) = case.key;
     let app = case.lookup.workload(namespace, name);
     let name = app.map_or(name.as_str(), Application::workload);
@@ -141,7 +141,7 @@ fn manual_subsets<'a>(case: &'a Case<'_, '_>) -> &'a [Subset] {
 
 /// Reports an endpoint whose address is a cluster IP. Proxies translate a destination only once, so they cannot forward traffic from one
 /// cluster IP to another.
-fn chained(case: &Case<'_, '_>) -> Option<Finding> {
+fn check_cluster_ip_as_endpoint(case: &Case<'_, '_>) -> Option<Finding> {
     if case.explanation.service.headless {
         return None;
     }
@@ -157,7 +157,7 @@ fn chained(case: &Case<'_, '_>) -> Option<Finding> {
 }
 
 /// Checks a Service using only its EndpointSlices and Endpoints object.
-fn published(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
+fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
     let subsets = manual_subsets(case);
     // Mirrored slices are skipped, because they only repeat the Endpoints object, and that object may be newer.
@@ -171,7 +171,7 @@ fn published(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         let has_any = slices.clone().any(|slice| slice.endpoints > 0)
             || subsets.iter().any(|subset| !subset.not_ready.is_empty());
         let has_objects = object.is_some() || slices.count() > 0;
-        let searched =
+        let knows_endpoints =
             case.is_new() || case.snapshot.knows(Kind::EndpointSlice) || case.snapshot.knows(Kind::Endpoints);
         if has_any || (case.service.selects_pods() && has_objects) {
             findings.push(
@@ -180,8 +180,8 @@ fn published(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             );
         } else if case.is_new() && has_objects {
             findings.push(Code::NoEndpoints.warning("The Service has no selector and its endpoints are empty. The application may fill them at run time."));
-        } else if !case.service.selects_pods() && searched {
-            let hint = unattached(case).or_else(|| namesake(case));
+        } else if !case.service.selects_pods() && knows_endpoints {
+            let hint = orphaned_manifest_hint(case).or_else(|| same_name_workload_hint(case));
             let workload = if hint.is_some() { Fit::Likely } else { Fit::Possible };
             let finding = Code::NoEndpoints.problem(format!(
                 "The Service has no endpoints: it has no selector, and no Endpoints or EndpointSlice for {} lists an address.{}",
@@ -195,17 +195,19 @@ fn published(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let describe = |port: &Port| {
         format_port(&port.name, &port.port.unwrap_or_default().to_string(), port.protocol.name())
     };
-    let mut offered: Vec<String> = slices.clone().flat_map(|slice| slice.ports.clone()).collect();
-    offered.extend(subsets.iter().flat_map(|subset| &subset.ports).map(describe));
+    let mut endpoint_ports: Vec<String> = slices.clone().flat_map(|slice| slice.ports.clone()).collect();
+    endpoint_ports.extend(subsets.iter().flat_map(|subset| &subset.ports).map(describe));
     // The name of a headless Service resolves to the endpoints' addresses regardless of their ports, so the ports need not match.
     if case.explanation.service.headless || (subsets.is_empty() && slices.count() == 0) {
         return;
     }
     for port in &case.service.ports {
         let protocol = port.protocol.name();
-        let has_name = |offer: &&String| offer.split_once(':').map_or("", |(name, _)| name) == &*port.name;
-        let same_name: Vec<&String> = offered.iter().filter(has_name).collect();
-        if same_name.iter().any(|offer| offer.ends_with(protocol)) {
+        let has_name = |endpoint_port: &&String| {
+            endpoint_port.split_once(':').map_or("", |(name, _)| name) == &*port.name
+        };
+        let same_name: Vec<&String> = endpoint_ports.iter().filter(has_name).collect();
+        if same_name.iter().any(|endpoint_port| endpoint_port.ends_with(protocol)) {
             continue;
         }
         let wanted = if port.name.is_empty() {
@@ -214,7 +216,8 @@ fn published(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             format!("named \"{}\"", port.name)
         };
         let message = if same_name.is_empty() {
-            let available = if offered.is_empty() { "no ports".to_owned() } else { listed(&offered) };
+            let available =
+                if endpoint_ports.is_empty() { "no ports".to_owned() } else { listed(&endpoint_ports) };
             format!(
                 "The Service needs an endpoint port {wanted} ({protocol}), but the endpoints have {available}."
             )
@@ -249,7 +252,7 @@ fn is_unpublished(case: &Case<'_, '_>) -> bool {
         && case.pods.iter().any(|pod| pod.ready && is_old(pod.ready_since))
 }
 
-fn drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
+fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let unpublished = is_unpublished(case);
     let effect = if unpublished { " No ready pod is published, so the Service gets no traffic." } else { "" };
     let count =

@@ -15,7 +15,7 @@ use crate::mirroring::plan::is_mirrored;
 use crate::words::{counted, listed};
 
 /// A slice that proxies ignore, or the Endpoints object from which such a slice will be mirrored.
-struct Labeled {
+struct LabeledObject {
     name: String,
     ready: usize,
 }
@@ -39,13 +39,21 @@ fn findings(snapshot: &Snapshot, service: &Key, is_wanted: &dyn Fn(&str) -> bool
         snapshot.index.service(&service.0, &service.1).is_some_and(|cached| cached.selector.is_some());
     let controller_fix = if has_selector { Fix::RepairSlices } else { Fix::AbandonedSlices };
     let sources = [
-        ("EndpointSlice", managed(snapshot, service, SliceManager::Slices), controller_fix),
-        ("EndpointSlice", managed(snapshot, service, SliceManager::Mirrors), Fix::UnlabelEndpoints),
-        ("Endpoints", unmirrored(snapshot, service).into_iter().collect(), Fix::UnlabelEndpoints),
-        ("EndpointSlice", custom(snapshot, service), Fix::UnlabelSlice),
+        ("EndpointSlice", labeled_managed_slices(snapshot, service, SliceManager::Slices), controller_fix),
+        (
+            "EndpointSlice",
+            labeled_managed_slices(snapshot, service, SliceManager::Mirrors),
+            Fix::UnlabelEndpoints,
+        ),
+        (
+            "Endpoints",
+            labeled_unmirrored_endpoints(snapshot, service).into_iter().collect(),
+            Fix::UnlabelEndpoints,
+        ),
+        ("EndpointSlice", labeled_custom_slices(snapshot, service), Fix::UnlabelSlice),
     ];
     let findings = sources.into_iter().filter_map(|(kind, mut objects, fix)| {
-        objects.retain(|object: &Labeled| is_wanted(&object.name));
+        objects.retain(|object: &LabeledObject| is_wanted(&object.name));
         let names = listed(objects.iter().map(|object| &object.name));
         let ready: usize = objects.iter().map(|object| object.ready).sum();
         (!objects.is_empty()).then(|| {
@@ -61,12 +69,16 @@ fn findings(snapshot: &Snapshot, service: &Key, is_wanted: &dyn Fn(&str) -> bool
 }
 
 /// The labeled slices of the EndpointSlice controller or of the mirroring controller.
-fn managed(snapshot: &Snapshot, (namespace, name): &Key, manager: SliceManager) -> Vec<Labeled> {
+fn labeled_managed_slices(
+    snapshot: &Snapshot,
+    (namespace, name): &Key,
+    manager: SliceManager,
+) -> Vec<LabeledObject> {
     let slices =
         snapshot.index.namespace(namespace).into_iter().flat_map(|space| space.slices_of(manager, name));
     slices
         .filter(|slice| slice.labels.get(HEADLESS).is_some())
-        .map(|slice| Labeled {
+        .map(|slice| LabeledObject {
             name: slice.name.to_string(),
             ready: slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()).count(),
         })
@@ -74,20 +86,20 @@ fn managed(snapshot: &Snapshot, (namespace, name): &Key, manager: SliceManager) 
 }
 
 /// The labeled slices that a user or another controller wrote.
-fn custom(snapshot: &Snapshot, service: &Key) -> Vec<Labeled> {
+fn labeled_custom_slices(snapshot: &Snapshot, service: &Key) -> Vec<LabeledObject> {
     let names = snapshot.foreign_of.get(service).into_iter().flatten();
     names
         .filter_map(|name| snapshot.foreign.get(&(service.0.clone(), name.clone())))
         .filter(|slice| slice.is_labeled_headless && slice.service == service.1)
-        .map(|slice| Labeled { name: slice.summary.name.clone(), ready: slice.summary.ready })
+        .map(|slice| LabeledObject { name: slice.summary.name.clone(), ready: slice.summary.ready })
         .collect()
 }
 
 /// Returns the Service's Endpoints object if it has the label and its mirrored slices are not in the input. Those slices inherit the label.
-fn unmirrored(snapshot: &Snapshot, (namespace, name): &Key) -> Option<Labeled> {
+fn labeled_unmirrored_endpoints(snapshot: &Snapshot, (namespace, name): &Key) -> Option<LabeledObject> {
     let object = snapshot.index.endpoints(namespace, name)?;
     let has_selector = snapshot.index.service(namespace, name)?.selector.is_some();
     let has_mirrors = !snapshot.index.namespace(namespace)?.slices_of(SliceManager::Mirrors, name).is_empty();
     (object.labels.get(HEADLESS).is_some() && is_mirrored(object) && !has_selector && !has_mirrors)
-        .then(|| Labeled { name: name.clone(), ready: object.ready })
+        .then(|| LabeledObject { name: name.clone(), ready: object.ready })
 }

@@ -109,10 +109,11 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     });
     let never_probed = listed(never_probed);
     let latest = |reasons: &[&str]| latest(snapshot, key, slice, reasons);
-    let quoted =
+    let quote_event =
         |event: &EventFacts| format!("EndpointSlice {name}, as of {}: {}.", event.time, event.message);
     let not_probed = |reason: &str| {
-        latest(&[reason, "HealthCheckResumed"]).map(|event| Code::EndpointNotProbed.warning(quoted(event)))
+        latest(&[reason, "HealthCheckResumed"])
+            .map(|event| Code::EndpointNotProbed.warning(quote_event(event)))
     };
 
     let mut findings = unchecked_copies(snapshot, key, slice);
@@ -133,9 +134,9 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     match latest(&["EndpointUnhealthy", "AllEndpointsUnhealthy", "EndpointsHealthy"]) {
         // By default, endpoints stay ready if all of them are unhealthy, so their conditions do not show the failure.
         Some(event) if event.reason == "AllEndpointsUnhealthy" => {
-            findings.push(Code::AllEndpointsUnhealthy.problem(quoted(event)));
+            findings.push(Code::AllEndpointsUnhealthy.problem(quote_event(event)));
         }
-        Some(event) if has_unready => findings.push(Code::EndpointUnhealthy.warning(quoted(event))),
+        Some(event) if has_unready => findings.push(Code::EndpointUnhealthy.warning(quote_event(event))),
         _ => {}
     }
     findings
@@ -157,6 +158,6 @@ fn latest<'a>(
     // If a fault ends while no controller runs, no Event reports the recovery. The warning is then no longer repeated, so an old warning
     // does not count.
     let age = snapshot.now - event.time.parse::<k8s_openapi::jiff::Timestamp>().ok()?.as_second();
-    let is_repeated = age <= REPEAT_WARNINGS.as_secs().cast_signed() + SLACK_SECONDS;
-    (event.r#type == "Warning" && (is_repeated || !snapshot.of_server)).then_some(event)
+    let is_recent = age <= REPEAT_WARNINGS.as_secs().cast_signed() + SLACK_SECONDS;
+    (event.r#type == "Warning" && (is_recent || !snapshot.of_server)).then_some(event)
 }

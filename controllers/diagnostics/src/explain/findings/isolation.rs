@@ -45,7 +45,7 @@ impl<'a> Isolation<'a> {
     }
 
     /// Names the policies as the subject of a sentence, followed by the verb `singular` for one policy or `plural` for several.
-    fn subject(&self, singular: &str, plural: &str) -> String {
+    fn subject_and_verb(&self, singular: &str, plural: &str) -> String {
         let names = listed(self.0.iter().map(|(name, _)| name));
         match names.rsplit_once(", ") {
             None => format!("NetworkPolicy {names} {singular}"),
@@ -77,21 +77,21 @@ impl<'a> Isolation<'a> {
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let mut per_application = Vec::new();
     for app in &case.applications {
-        ingress(case, app, &mut per_application);
+        check_application(case, app, &mut per_application);
     }
     per_application.sort_by_key(Finding::rank);
     per_application.dedup_by_key(|finding| finding.reason);
     findings.extend(per_application);
 }
 
-fn ingress(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut Vec<Finding>) {
+fn check_application(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut Vec<Finding>) {
     let policies = &case.lookup.policies;
     if let Some(egress) = Isolation::of(policies, app, |policy| policy.egress.as_ref())
         .filter(|egress| !egress.allows_dns(app.namespace))
     {
         let finding = Code::EgressBlocked.note(format!(
             "{} no DNS queries from {}, so it cannot resolve Service names.",
-            egress.subject("allows", "allow"),
+            egress.subject_and_verb("allows", "allow"),
             app.name()
         ));
         findings.push(absence::weigh(case.snapshot, &app.id(), Absent::PolicyRule, finding));
@@ -123,14 +123,14 @@ fn ingress(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut Vec<Findin
     }
     let pod = app.name();
     if !blocked.is_empty() {
-        let subject = isolation.subject("isolates", "isolate");
+        let subject = isolation.subject_and_verb("isolates", "isolate");
         let message = format!("{subject} {pod}, and no rule allows {}.", listed(blocked));
-        findings.push(blocked_at(case, app, Code::NetworkPolicyBlocks, message));
+        findings.push(blocked_traffic_warning(case, app, Code::NetworkPolicyBlocks, message));
     }
     if !restricted.is_empty() {
         findings.push(Code::NetworkPolicyRestricts.note(format!(
             "{} only these clients to reach {} of {pod}: {}.",
-            isolation.subject("allows", "allow"),
+            isolation.subject_and_verb("allows", "allow"),
             listed(restricted),
             listed(admitted)
         )));
@@ -138,14 +138,19 @@ fn ingress(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut Vec<Findin
 }
 
 /// Builds a warning about traffic that the policies which isolate `app` do not allow.
-fn blocked_at(case: &Case<'_, '_>, app: &Application<'_>, code: Code, message: String) -> Finding {
+fn blocked_traffic_warning(
+    case: &Case<'_, '_>,
+    app: &Application<'_>,
+    code: Code,
+    message: String,
+) -> Finding {
     absence::weigh(case.snapshot, &app.id(), Absent::PolicyRule, code.warning(message))
 }
 
 /// Reports why a client cannot reach `port` of the Service. If `port` is `None`, reports why the client can reach none of the ports.
 ///
 /// `message` turns the reason into the full message of the finding.
-pub(super) fn between(
+pub(super) fn check_client_access(
     case: &Case<'_, '_>,
     client: &Application<'_>,
     port: Option<u16>,
@@ -156,17 +161,18 @@ pub(super) fn between(
     let ports = case.service.ports.iter().zip(service_api::service::ports(case.spec()));
     let used = ports.filter(|(_, service_port)| port.is_none_or(|port| service_port.port == i32::from(port)));
     let targets: Vec<_> = used.filter_map(|(port, _)| Some((server.target(port)?, port.protocol))).collect();
-    let rules_admit = |isolation: &Isolation<'_>, home: &str, other: &Application<'_>| -> Vec<bool> {
-        let rules = targets
-            .iter()
-            .flat_map(|(target, protocol)| isolation.rules_for(*target, *protocol, &server.pod.named_ports));
-        rules.map(|rule| rule.admits(|peer| may_match(related, peer, home, other))).collect()
-    };
+    let rules_admit =
+        |isolation: &Isolation<'_>, policy_namespace: &str, other: &Application<'_>| -> Vec<bool> {
+            let rules = targets.iter().flat_map(|(target, protocol)| {
+                isolation.rules_for(*target, *protocol, &server.pod.named_ports)
+            });
+            rules.map(|rule| rule.admits(|peer| may_match(related, peer, policy_namespace, other))).collect()
+        };
     let first = targets.first()?.0;
     if let Some(egress) = Isolation::of(policies, client, |policy| policy.egress.as_ref()) {
         let denied = |what: &str| {
-            let why = format!("but {} it no egress to {what}", egress.subject("allows", "allow"));
-            Some(blocked_at(case, client, Code::EgressBlocked, message(&why)))
+            let why = format!("but {} it no egress to {what}", egress.subject_and_verb("allows", "allow"));
+            Some(blocked_traffic_warning(case, client, Code::EgressBlocked, message(&why)))
         };
         if !egress.allows_dns(client.namespace) {
             return denied("cluster DNS (53/UDP)");
@@ -180,16 +186,16 @@ pub(super) fn between(
     // A port that no rule covers is reported elsewhere, once for all clients. The Service's own pods are skipped, because a pod often has
     // its own address in a setting without connecting to it.
     (!verdicts.is_empty() && !verdicts.contains(&true) && !case.lookup.selects(case.key, client)).then(|| {
-        let why = format!("but {} not admit it to port {first}", ingress.subject("does", "do"));
-        blocked_at(case, server, Code::NetworkPolicyBlocks, message(&why))
+        let why = format!("but {} not admit it to port {first}", ingress.subject_and_verb("does", "do"));
+        blocked_traffic_warning(case, server, Code::NetworkPolicyBlocks, message(&why))
     })
 }
 
-/// Whether a peer of a policy in namespace `home` may match a pod. IP blocks and unknown namespace labels are assumed to match.
-fn may_match(related: &Related, peer: &Peer, home: &str, app: &Application<'_>) -> bool {
+/// Whether a peer of a policy in namespace `policy_namespace` may match a pod. IP blocks and unknown namespace labels are assumed to match.
+fn may_match(related: &Related, peer: &Peer, policy_namespace: &str, app: &Application<'_>) -> bool {
     let namespace = &**app.namespace;
     let in_namespace = match (&peer.namespaces, related.namespace_labels.get(namespace)) {
-        (None, _) => peer.pods.is_none() || home == namespace,
+        (None, _) => peer.pods.is_none() || policy_namespace == namespace,
         (Some(selector), Some(labels)) => selector.matches(labels),
         (Some(selector), None) => {
             selector.requirements.iter().all(|term| term.key != NAME_LABEL || term.holds(Some(namespace)))

@@ -4,11 +4,11 @@ use super::{Application, Case};
 use crate::cache::{Pod, Protocol, ServicePort};
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
-use crate::explain::profile::{Container, Meaning, Program, Setting, bare, image_ports};
+use crate::explain::profile::{Container, Meaning, Program, Setting, image_ports, normalize_key};
 use crate::words::listed;
 
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
-    let of_ports = case.service.ports.iter().filter_map(|port| {
+    let port_findings = case.service.ports.iter().filter_map(|port| {
         case.applications.iter().find_map(|app| {
             let target = app.target(port)?;
             let server = app.profile.server(target)?;
@@ -17,26 +17,27 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             if app.is_proven_ready() && server.probes_port(target) && !app.profile.host_network {
                 return None;
             }
-            on_loopback(app, server, target).or_else(|| on_another_port(case, app, server, port, target))
+            check_loopback_listener(app, server, target)
+                .or_else(|| check_listen_port(case, app, server, port, target))
         })
     });
     // A single setting or command usually determines all ports, so each code is reported once.
-    let mut of_ports: Vec<Finding> = of_ports.collect();
-    of_ports.sort_by_key(Finding::rank);
-    of_ports.dedup_by_key(|finding| finding.reason);
-    findings.extend(of_ports);
-    findings.extend(case.applications.iter().find_map(|app| probes(case, app)));
+    let mut port_findings: Vec<Finding> = port_findings.collect();
+    port_findings.sort_by_key(Finding::rank);
+    port_findings.dedup_by_key(|finding| finding.reason);
+    findings.extend(port_findings);
+    findings.extend(case.applications.iter().find_map(|app| check_probe_ports(case, app)));
 }
 
 /// Whether a probe or a setting shows that the application listens on a port.
-pub(super) fn is_confirmed(app: &Application<'_>, port: u16) -> bool {
+pub(super) fn is_known_to_listen(app: &Application<'_>, port: u16) -> bool {
     app.profile.containers.iter().any(|container| {
         (app.is_proven_ready() && container.probes_port(port))
             || app.configuration(container).own_ports().any(|(_, configured)| configured == port)
     })
 }
 
-fn on_loopback(app: &Application<'_>, server: &Container, target: u16) -> Option<Finding> {
+fn check_loopback_listener(app: &Application<'_>, server: &Container, target: u16) -> Option<Finding> {
     let configuration = app.configuration(server);
     // Another container of the pod may be a proxy for this container. So a loopback setting without a port counts only if the pod has a
     // single container.
@@ -57,7 +58,7 @@ fn on_loopback(app: &Application<'_>, server: &Container, target: u16) -> Option
     )
 }
 
-fn on_another_port(
+fn check_listen_port(
     case: &Case<'_, '_>,
     app: &Application<'_>,
     server: &Container,
@@ -82,10 +83,11 @@ fn on_another_port(
             && !case.service.ports.iter().any(|port| app.target(port) == Some(other))
     };
     let is_for_port = |setting: &Setting| {
-        let after_name = setting.key.rsplit_once(&bare(&port.name)).filter(|_| port.name.len() > 2);
+        let after_name = setting.key.rsplit_once(&normalize_key(&port.name)).filter(|_| port.name.len() > 2);
         // A configuration file may describe several servers, so a port from a file is ignored if a probe uses the target port.
-        let outweighed = server.probes_port(target) && setting.name.contains('.') && setting.key != "listen";
-        !outweighed
+        let is_overruled_by_probe =
+            server.probes_port(target) && setting.name.contains('.') && setting.key != "listen";
+        !is_overruled_by_probe
             && ((setting.meaning == Meaning::Port { main: true } && server.ports.len() <= 1)
                 || after_name.is_some_and(|(_, rest)| {
                     ["port", "bind", "listen", "addr"].iter().any(|word| rest.starts_with(word))
@@ -129,7 +131,7 @@ fn fails_probe(case: &Case<'_, '_>, pod: &Pod) -> bool {
 }
 
 /// Reports the first probe whose port nothing else in the pod refers to.
-fn probes(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
+fn check_probe_ports(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
     let containers = &app.profile.containers;
     let mut probes =
         containers.iter().flat_map(|container| container.probes.iter().map(move |probe| (container, probe)));
@@ -148,9 +150,9 @@ fn probes(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
         let port = probe.port.filter(|port| !containers.iter().any(|any| any.ports.contains(port)))?;
         // Many servers have a separate health port that they do not declare. A probe copied from another workload usually has a common
         // port.
-        let suspect =
+        let may_be_copied =
             matches!(port, 80 | 443 | 3000 | 5000 | 8000 | 8080) || !image_ports(&container.image).is_empty();
-        let plausible = (!suspect && container.ports.len() > 1)
+        let plausible = (!may_be_copied && container.ports.len() > 1)
             || app.is_proven_ready()
             || app.configuration(container).mentions(port)
             || image_ports(&container.image).contains(&port)
@@ -175,7 +177,7 @@ fn probes(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
             && case.pods.iter().any(|pod| fails_probe(case, pod));
         Some(if is_cause {
             code.problem(message())
-        } else if suspect && container.ports.len() == 1 {
+        } else if may_be_copied && container.ports.len() == 1 {
             code.warning(message())
         } else {
             code.note(message())

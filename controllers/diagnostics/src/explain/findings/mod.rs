@@ -144,7 +144,7 @@ impl<'a> Lookup<'a> {
             .filter(|found| !is_ignored(self.snapshot.ignored_by(&found.object), found.finding.reason))
             .map(|found| Finding {
                 severity: found.finding.severity.max(Severity::Warning),
-                ..in_object(&found.object, &found.finding)
+                ..with_object_prefix(&found.object, &found.finding)
             })
     }
 }
@@ -273,7 +273,7 @@ pub(super) fn of_service(
     );
     findings.extend(health::misplaced(snapshot, key));
     access::check(&case, &mut findings);
-    findings.extend(clients::deadlock(&case));
+    findings.extend(clients::check_init_deadlock(&case));
     allocation::check(&case, &mut findings);
     if lookup.advice {
         advice::check(&case, &mut findings);
@@ -314,7 +314,7 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
                 && service.selects_pods()
                 && snapshot.selected_pods(service).next().is_none();
             if (is_backend || may_be_backend) && !is_ignored(snapshot.ignored_by(id), finding.reason) {
-                found.push(in_object(id, finding));
+                found.push(with_object_prefix(id, finding));
             }
         }
     }
@@ -335,8 +335,9 @@ fn replaced_objects(snapshot: &Snapshot, namespace: &str) -> impl Iterator<Item 
     let code = Code::DuplicateObject.name();
     snapshot.related.findings.iter().filter_map(move |(id, findings)| {
         let (note, _) = findings.iter().find(|(finding, _)| finding.reason == code)?;
-        let is_near = id.key.0.is_empty() || id.key.0 == namespace;
-        (is_near && !is_ignored(snapshot.ignored_by(id), code)).then(|| in_object(id, note))
+        let may_affect_namespace = id.key.0.is_empty() || id.key.0 == namespace;
+        (may_affect_namespace && !is_ignored(snapshot.ignored_by(id), code))
+            .then(|| with_object_prefix(id, note))
     })
 }
 
@@ -347,7 +348,7 @@ fn unknown_codes(annotation: &str) -> Option<Finding> {
     Some(Code::IgnoreMisspelled.note(format!("The annotation {IGNORE_ANNOTATION} has an error: {error}.")))
 }
 
-fn in_object(id: &ObjectId, finding: &Finding) -> Finding {
+fn with_object_prefix(id: &ObjectId, finding: &Finding) -> Finding {
     Finding { message: format!("In {} {}: {}", id.kind, id.key.1, finding.message), ..finding.clone() }
 }
 

@@ -61,10 +61,10 @@ impl<'a> Names<'a> {
         Some(self.ports.get(&(namespace, port.into()))?.first()?.0)
     }
 
-    /// A Service of this name in any namespace. A Service in the namespace `home` is preferred.
-    pub(super) fn anywhere(&self, name: &str, home: &str) -> Option<&'a Key> {
+    /// A Service of this name in any namespace. A Service in the namespace `preferred_namespace` is preferred.
+    pub(super) fn anywhere(&self, name: &str, preferred_namespace: &str) -> Option<&'a Key> {
         let all = self.named.get(name)?;
-        Some(all[all.binary_search_by_key(&home, |(key, _)| &key.0).unwrap_or(0)].0)
+        Some(all[all.binary_search_by_key(&preferred_namespace, |(key, _)| &key.0).unwrap_or(0)].0)
     }
 
     /// A Service whose name differs from `name` by a typo or by a word such as `svc`. If the Service has `port`, its name may also differ
@@ -74,8 +74,9 @@ impl<'a> Names<'a> {
         let lists = wanted.iter().chain(&[""]).filter_map(|word| self.words.get(&(namespace, *word)));
         let scored = lists.flat_map(|list| list.iter().take(MAX_CANDIDATES)).filter_map(|(key, service)| {
             let candidate = words(&key.1);
-            let within =
-                |few: &[&str], many: &[&str]| !few.is_empty() && few.iter().all(|word| many.contains(word));
+            let is_subset = |subset: &[&str], superset: &[&str]| {
+                !subset.is_empty() && subset.iter().all(|word| superset.contains(word))
+            };
             let has_port = port.map(|port| {
                 ports(spec_of(service)).iter().any(|service_port| service_port.port == i32::from(port))
             });
@@ -84,8 +85,8 @@ impl<'a> Names<'a> {
                 && strsim::osa_distance(name, &key.1) <= 1 + usize::from(name.len() > 7);
             let is_variant = match has_port {
                 Some(has) => {
-                    has && (within(&candidate, &wanted)
-                        || within(&wanted, &candidate)
+                    has && (is_subset(&candidate, &wanted)
+                        || is_subset(&wanted, &candidate)
                         || candidate.last() == wanted.last())
                 }
                 None => !wanted.is_empty() && candidate.ends_with(&wanted),

@@ -17,7 +17,7 @@ use crate::words::{counted, listed};
 
 /// A ready endpoint on a Node that is not ready.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Affected {
+struct AffectedEndpoint {
     /// The name of the endpoint's pod, or the endpoint's address if it has no pod.
     endpoint: String,
     node_failure: String,
@@ -33,38 +33,41 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
         affected.extend(ready.filter_map(|verdict| {
             let (pod, _) = space.pods.get(&verdict.name)?;
             let node_failure = snapshot.node_failure_of(&case.service.namespace, pod)?;
-            Some(Affected { endpoint: verdict.name.clone(), node_failure })
+            Some(AffectedEndpoint { endpoint: verdict.name.clone(), node_failure })
         }));
     } else {
         for manager in [SliceManager::Slices, SliceManager::Mirrors] {
-            affected
-                .extend(space.slices_of(manager, name).iter().flat_map(|slice| in_slice(snapshot, slice)));
+            affected.extend(
+                space.slices_of(manager, name).iter().flat_map(|slice| affected_in_slice(snapshot, slice)),
+            );
         }
     }
     let names = snapshot.foreign_of.get(case.key).into_iter().flatten();
     let foreign = names.filter_map(|slice| snapshot.foreign.get(&(namespace.clone(), slice.clone())));
     affected.extend(
-        foreign.filter(|slice| slice.service == *name).flat_map(|slice| in_foreign_slice(snapshot, slice)),
+        foreign
+            .filter(|slice| slice.service == *name)
+            .flat_map(|slice| affected_in_foreign_slice(snapshot, slice)),
     );
     finding(affected)
 }
 
 /// The finding for a slice of the EndpointSlice controller or of the mirroring controller.
 pub(in crate::explain) fn of_slice(snapshot: &Snapshot, slice: &Slice) -> Option<Finding> {
-    finding(in_slice(snapshot, slice))
+    finding(affected_in_slice(snapshot, slice))
 }
 
 /// The finding for a slice that a user or another controller wrote.
 pub(in crate::explain) fn of_foreign_slice(snapshot: &Snapshot, slice: &ForeignSlice) -> Option<Finding> {
-    finding(in_foreign_slice(snapshot, slice))
+    finding(affected_in_foreign_slice(snapshot, slice))
 }
 
-fn in_slice(snapshot: &Snapshot, slice: &Slice) -> Vec<Affected> {
+fn affected_in_slice(snapshot: &Snapshot, slice: &Slice) -> Vec<AffectedEndpoint> {
     let ready = slice.endpoints.iter().filter(|endpoint| endpoint.is_ready());
     let affected = ready.filter_map(|endpoint| {
         let node_failure = snapshot.node_failure(endpoint.node.as_deref()?)?;
         let address = endpoint.addresses.first()?;
-        Some(Affected {
+        Some(AffectedEndpoint {
             endpoint: endpoint.pod().map_or_else(|| address.to_string(), ToString::to_string),
             node_failure,
         })
@@ -72,15 +75,15 @@ fn in_slice(snapshot: &Snapshot, slice: &Slice) -> Vec<Affected> {
     affected.collect()
 }
 
-fn in_foreign_slice(snapshot: &Snapshot, slice: &ForeignSlice) -> Vec<Affected> {
+fn affected_in_foreign_slice(snapshot: &Snapshot, slice: &ForeignSlice) -> Vec<AffectedEndpoint> {
     let affected = slice.ready_on_nodes.iter().filter_map(|(address, node)| {
-        Some(Affected { endpoint: address.clone(), node_failure: snapshot.node_failure(node)? })
+        Some(AffectedEndpoint { endpoint: address.clone(), node_failure: snapshot.node_failure(node)? })
     });
     affected.collect()
 }
 
 /// Builds the finding. It is only a warning, because the containers of a Node often keep running when the Node's kubelet fails.
-fn finding(affected: Vec<Affected>) -> Option<Finding> {
+fn finding(affected: Vec<AffectedEndpoint>) -> Option<Finding> {
     // A dual-stack pod is in two slices, so remove the duplicates.
     let affected = BTreeSet::from_iter(affected);
     (!affected.is_empty()).then(|| {

@@ -22,10 +22,15 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let labels = case.snapshot.labels_for_pools(&case.key.0);
     let in_known_ranges =
         missing.iter().filter(|value| !value.is_cluster_ip() || case.snapshot.knows_all_cidrs());
-    let counted = case.lookup.capacity().shortage(case.object, labels.as_ref(), in_known_ranges.copied());
+    let computed_shortage =
+        case.lookup.capacity().shortage(case.object, labels.as_ref(), in_known_ranges.copied());
     let is_count_complete = labels.is_some() && missing.iter().all(|value| knows_usage(case, *value));
     // An Event can outlast its cause, so Events are used only if the input is too incomplete to count the free values.
-    let shortage = if is_count_complete { counted } else { counted.or_else(|| reported_shortage(case)) };
+    let shortage = if is_count_complete {
+        computed_shortage
+    } else {
+        computed_shortage.or_else(|| reported_shortage(case))
+    };
     Some(match shortage {
         Some(Shortage { message, fix }) => code.problem(format!("{waiting} {message}")).with_fix(fix),
         None if is_count_complete => code.problem(format!(

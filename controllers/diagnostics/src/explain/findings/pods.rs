@@ -11,30 +11,30 @@ use crate::words::{counted, listed};
 
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let pods = &case.explanation.pods;
-    findings.extend(readiness(case));
-    let lost: Vec<&String> =
+    findings.extend(check_readiness(case));
+    let on_missing_nodes: Vec<&String> =
         pods.iter().filter(|pod| pod.reason == Reason::NodeUnknown).map(|pod| &pod.name).collect();
-    if !lost.is_empty() {
+    if !on_missing_nodes.is_empty() {
         findings.push(
             Code::NodeUnknown
-                .warning(format!("Pods are bound to nodes that do not exist: {}.", listed(lost))),
+                .warning(format!("Pods are bound to nodes that do not exist: {}.", listed(on_missing_nodes))),
         );
     }
     for family in &case.explanation.service.families {
         let mut verdicts = pods.iter().flat_map(|pod| &pod.families);
         if case.explanation.counts.ready > 0
-            && !verdicts.any(|of| of.family == *family && of.state == PodState::Ready)
+            && !verdicts.any(|verdict| verdict.family == *family && verdict.state == PodState::Ready)
         {
             findings
                 .push(Code::NoEndpointsOfFamily.warning(format!("No ready pod has an {family} address.")));
         }
     }
-    findings.extend(host_names(case));
-    findings.extend(restarts(case));
-    findings.extend(mixed_releases(case));
+    findings.extend(check_host_names(case));
+    findings.extend(check_restarts(case));
+    findings.extend(check_mixed_releases(case));
 }
 
-fn readiness(case: &Case<'_, '_>) -> Option<Finding> {
+fn check_readiness(case: &Case<'_, '_>) -> Option<Finding> {
     let (pods, counts) = (&case.explanation.pods, &case.explanation.counts);
     let is_failing = |pod: &&PodVerdict| {
         pod.state != PodState::Ready && !matches!(pod.reason, Reason::Terminating | Reason::TerminalPhase)
@@ -70,7 +70,7 @@ fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
     }
 }
 
-fn restarts(case: &Case<'_, '_>) -> Option<Finding> {
+fn check_restarts(case: &Case<'_, '_>) -> Option<Finding> {
     let restarts = Some(&case.snapshot.related.restarts).filter(|restarts| !restarts.is_empty())?;
     let counts = case.pods.iter().filter_map(|pod| {
         Some((restarts.get(&(case.service.namespace.clone(), pod.name.clone()))?, &pod.name))
@@ -81,7 +81,7 @@ fn restarts(case: &Case<'_, '_>) -> Option<Finding> {
     )))
 }
 
-fn host_names(case: &Case<'_, '_>) -> Option<Finding> {
+fn check_host_names(case: &Case<'_, '_>) -> Option<Finding> {
     let service = &case.service.name;
     let mut named = case.pods.iter().filter(|pod| pod.hostname.is_some() || pod.subdomain.is_some());
     let pod = named.find(|pod| pod.hostname.is_none() || pod.subdomain.as_ref() != Some(service))?;
@@ -97,7 +97,7 @@ fn host_names(case: &Case<'_, '_>) -> Option<Finding> {
 
 /// Reports a selector that matches the pods of two releases of one Helm chart. Both releases declare the same ports, so only the pods'
 /// labels distinguish them.
-fn mixed_releases(case: &Case<'_, '_>) -> Option<Finding> {
+fn check_mixed_releases(case: &Case<'_, '_>) -> Option<Finding> {
     let first = case.labels_of(case.pods.first()?)?;
     let key = ["app.kubernetes.io/instance", "release"].into_iter().find(|key| first.get(key).is_some())?;
     let releases = case.pods.iter().filter_map(|pod| case.labels_of(pod)?.get(key));

@@ -18,9 +18,9 @@ const SIDECAR_PORTS: [i32; 6] = [3500, 4191, 15020, 15021, 15090, 20200];
 
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     for (port, spec) in case.service.ports.iter().zip(service_api::service::ports(case.spec())) {
-        findings.extend(mismatch(case, port, spec.port));
-        findings.extend(shadowed(case, port));
-        findings.extend(crossed(case, port, spec.port));
+        findings.extend(check_target_port(case, port, spec.port));
+        findings.extend(check_duplicate_port_name(case, port));
+        findings.extend(check_crossed_ports(case, port, spec.port));
         let mut targets = case.backends.iter().filter_map(|group| target_ports::number(port, group.ports));
         if case.explanation.service.headless
             && let Some(target) = targets.find(|target| *target != spec.port)
@@ -44,7 +44,7 @@ fn serves(port: &ServicePort, declared: &NamedPort) -> bool {
     is_target(port, declared) && declared.protocol == port.protocol
 }
 
-fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Finding> {
+fn check_target_port(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Finding> {
     let (with_port, without_port): (Vec<&Backends<'_>>, Vec<_>) =
         case.backends.iter().partition(|group| group.ports.iter().any(|declared| serves(port, declared)));
     let group = without_port.iter().find(|group| !group.ports.is_empty()).or(without_port.first())?;
@@ -94,7 +94,7 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
         (TargetPort::Number(target), true, None) => {
             let code = Code::TargetPortNotDeclared;
             let message = format!("Port {number} targets {target}/{protocol}, but {pod} declares {declared}.");
-            let listens = |app| u16::try_from(*target).is_ok_and(|port| listeners::is_confirmed(app, port));
+            let listens = |app| u16::try_from(*target).is_ok_and(|port| listeners::is_known_to_listen(app, port));
             if case.applications.iter().any(listens) {
                 code.note(format!("{message} Its settings or probes do use {target}."))
             } else if group.ports.iter().any(|declared| declared.number == number) {
@@ -134,7 +134,7 @@ fn is_selected_by_mistake(
 }
 
 /// Reports a port name that two containers of one pod give to different ports.
-fn shadowed(case: &Case<'_, '_>, port: &ServicePort) -> Option<Finding> {
+fn check_duplicate_port_name(case: &Case<'_, '_>, port: &ServicePort) -> Option<Finding> {
     case.backends.iter().find_map(|group| {
         let mut matching = group.ports.iter().filter(|declared| serves(port, declared));
         let first = matching.next()?;
@@ -150,7 +150,7 @@ fn shadowed(case: &Case<'_, '_>, port: &ServicePort) -> Option<Finding> {
 }
 
 /// Reports a Service port that leads to a declared container port, but apparently not to the intended container port.
-fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Finding> {
+fn check_crossed_ports(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Finding> {
     let group = case.backends.first()?;
     let reached = group.ports.iter().find(|declared| serves(port, declared))?;
     let message = |why: &str| {
@@ -165,9 +165,9 @@ fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Findi
     if number == 443 && (reached.number == 80 || (&*reached.name == "http" && !is_tls_port)) {
         // Load balancers that terminate TLS are configured by annotations.
         let mut annotations = case.object.metadata.annotations.iter().flatten();
-        let terminated =
+        let terminates_tls =
             annotations.any(|(key, _)| ["ssl", "tls", "cert"].iter().any(|word| key.contains(word)));
-        return (!terminated)
+        return (!terminates_tls)
             .then(|| Code::PortsCrossed.note(message("but a Service does not terminate TLS")));
     }
     let is_auxiliary = |name: &str| ["metric", "health", "prom"].iter().any(|word| name.contains(word));

@@ -95,7 +95,7 @@ impl<'a> LabelIndex<'a> {
         index
     }
 
-    fn at(&self, positions: Option<&'a Vec<usize>>) -> impl Iterator<Item = &Candidate<'a>> {
+    fn candidates_at(&self, positions: Option<&'a Vec<usize>>) -> impl Iterator<Item = &Candidate<'a>> {
         positions.into_iter().flatten().map(|position| &self.all[*position])
     }
 
@@ -112,14 +112,14 @@ impl<'a> LabelIndex<'a> {
     }
 
     /// A candidate that the selector matches in any namespace.
-    fn anywhere(&'a self, selector: &'a Labels) -> Option<&'a Candidate<'a>> {
+    fn match_in_any_namespace(&'a self, selector: &'a Labels) -> Option<&'a Candidate<'a>> {
         let lists = selector.iter().map(|(key, value)| self.by_label.get(&(&**key, &**value)));
         let shortest = lists.min_by_key(|positions| positions.map_or(0, Vec::len))?;
-        self.at(shortest).take(MAX_CANDIDATES).find(|other| other.labels.contain_all(selector))
+        self.candidates_at(shortest).take(MAX_CANDIDATES).find(|other| other.labels.contain_all(selector))
     }
 
     /// The candidates worth comparing with a Service, the most similar first.
-    fn nearby(
+    fn similar_candidates(
         &'a self,
         namespace: &'a str,
         name: &'a str,
@@ -130,7 +130,7 @@ impl<'a> LabelIndex<'a> {
         let lists = values
             .map(|value| self.by_value.get(&(namespace, value)))
             .chain([self.by_namespace.get(namespace), self.by_folder.get(&(namespace, folder))]);
-        let candidates = lists.flat_map(|positions| self.at(positions).take(MAX_CANDIDATES));
+        let candidates = lists.flat_map(|positions| self.candidates_at(positions).take(MAX_CANDIDATES));
         let mut scored: Vec<_> = candidates.map(|other| (similarity(selector, name, other), other)).collect();
         scored.sort_by_key(|(score, _)| Reverse(*score));
         scored
@@ -150,17 +150,17 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let index: &LabelIndex<'_> = case.lookup.labels.get_or_init(|| LabelIndex::new(case.snapshot));
     let mut finding = match index.matching(&case.key.0, selector).first().map(|place| &index.all[*place]) {
         Some(Candidate { template: Some(template), description, .. }) => {
-            let finding = without_replicas(&related.qualified(&case.key.0, description), template);
+            let finding = no_replicas_finding(&related.qualified(&case.key.0, description), template);
             if template.stored { finding } else { case.weigh_absence(Absent::Autoscaler, finding) }
         }
-        _ => without_match(case, index, selector)?,
+        _ => no_match_finding(case, index, selector)?,
     };
     finding.message = format!("The selector {} matches no pods. {}", pairs(selector), finding.message);
     Some(finding)
 }
 
 /// The finding for a selector that matches the template of a workload without pods.
-fn without_replicas(workload: &str, template: &Template) -> Finding {
+fn no_replicas_finding(workload: &str, template: &Template) -> Finding {
     let (cause, fix) = match &template.failure {
         _ if template.replicas == Some(0) => (format!("{workload} is scaled to 0 replicas."), Fix::ScaleUp),
         Some(failure) => (format!("{workload} cannot create pods: {failure}"), Fix::InspectWorkload),
@@ -171,19 +171,24 @@ fn without_replicas(workload: &str, template: &Template) -> Finding {
 
 /// The finding for a selector that matches nothing in its namespace. Returns `None` if the input has too little information about a stored
 /// Service.
-fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels) -> Option<Finding> {
+fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels) -> Option<Finding> {
     let (namespace, name) = case.key;
     let related = &case.snapshot.related;
     let id = ObjectId::service(case.key);
-    let nearby = index.nearby(namespace, name, related.directory_of(&id), selector);
+    let similar = index.similar_candidates(namespace, name, related.directory_of(&id), selector);
     // The best candidate counts as a typo if it scores higher than it would if every label of the selector had a typo.
-    let typo = nearby.first().filter(|(score, _)| case.pods_known && *score > NEAR * selector.iter().len());
-    let obvious = nearby.iter().filter(|(score, other)| is_obvious(case, selector, *score, other));
+    let typo = similar
+        .first()
+        .filter(|(score, _)| case.pods_known && *score > NEAR_MATCH_SCORE * selector.iter().len());
+    let likely_intended =
+        similar.iter().filter(|(score, other)| is_likely_intended(case, selector, *score, other));
     // Among equally good workloads, prefer the workload that is in the same folder as the Service.
-    let intended =
-        typo.into_iter().chain(obvious).min_by_key(|(_, other)| !related.are_alongside(&id, &other.id()));
+    let intended = typo
+        .into_iter()
+        .chain(likely_intended)
+        .min_by_key(|(_, other)| !related.are_alongside(&id, &other.id()));
     let describe = |other: &Candidate<'_>| related.qualified(other.namespace, &other.description);
-    let hint = match intended.or(nearby.first()) {
+    let hint = match intended.or(similar.first()) {
         Some((0, other)) => {
             let labels = if other.labels.is_empty() { "no labels".to_owned() } else { pairs(other.labels) };
             format!("For comparison, {} has {labels}.", describe(other))
@@ -197,10 +202,11 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
     let labels: Vec<_> = selector.iter().map(|(key, value)| (&**key, &**value)).collect();
     let without_pods =
         |workload, finding| Some(case.weigh_absence(Absent::Pods { labels: &labels, workload }, finding));
-    let fits = nearby.iter().map(|(score, other)| fit(case, selector, *score, other));
+    let fits = similar.iter().map(|(score, other)| fit(case, selector, *score, other));
     let best_fit = fits.max().unwrap_or(Fit::None);
 
-    let elsewhere = index.anywhere(selector).filter(|other| case.pods_known || other.lacks_service());
+    let elsewhere =
+        index.match_in_any_namespace(selector).filter(|other| case.pods_known || other.lacks_service());
     if let Some(other) = elsewhere.filter(|_| best_fit < Fit::Certain || case.snapshot.knows(Kind::Pod)) {
         let hint = intended.map(|_| format!(" {hint}")).unwrap_or_default();
         let workload = describe(other);
@@ -223,13 +229,13 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
             Code::NoPods.problem(cause).with_fix(Fix::SameNamespace),
         );
     }
-    if let Some((_, other)) = intended.or(nearby.first()).filter(|_| case.is_new() || !case.pods_known)
-        && labels_itself(case, selector, other)
+    if let Some((_, other)) = intended.or(similar.first()).filter(|_| case.is_new() || !case.pods_known)
+        && may_add_labels_at_run_time(case, selector, other)
     {
         return unverified(format!("{hint} The application may set that label at run time."));
     }
     if (intended.is_none() && !case.pods_known)
-        || nearby.iter().any(|(_, other)| is_rejected_for_labels(case, selector, other))
+        || similar.iter().any(|(_, other)| is_rejected_for_labels(case, selector, other))
     {
         return None;
     }
@@ -238,22 +244,22 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
 
 /// How strongly the input suggests that the Service is meant for a workload.
 fn fit(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'_>) -> Fit {
-    let is_alongside = case.snapshot.related.are_alongside(&ObjectId::service(case.key), &other.id());
-    let is_typo = score > NEAR * selector.iter().len();
-    let is_namesake = names::words(other.name) == names::words(&case.key.1);
-    let has_port = other.template.is_some_and(|template| has_target(case, template));
+    let is_in_same_folder = case.snapshot.related.are_alongside(&ObjectId::service(case.key), &other.id());
+    let is_typo = score > NEAR_MATCH_SCORE * selector.iter().len();
+    let has_same_name = names::words(other.name) == names::words(&case.key.1);
+    let has_port = other.template.is_some_and(|template| declares_target_port(case, template));
     let may_have_port = has_port || other.template.is_some_and(|template| template.ports.is_empty());
-    let is_certain = if is_alongside {
-        is_typo || is_obvious(case, selector, score, other)
+    let is_certain = if is_in_same_folder {
+        is_typo || is_likely_intended(case, selector, score, other)
     } else {
-        other.lacks_service() && (is_typo || is_namesake || (!case.pods_known && has_port))
+        other.lacks_service() && (is_typo || has_same_name || (!case.pods_known && has_port))
     };
     let could_serve = other.lacks_service() && may_have_port;
     if is_certain {
         Fit::Certain
-    } else if is_alongside && (could_serve || (score > 0 && has_port)) {
+    } else if is_in_same_folder && (could_serve || (score > 0 && has_port)) {
         Fit::Likely
-    } else if is_alongside || could_serve {
+    } else if is_in_same_folder || could_serve {
         Fit::Possible
     } else {
         Fit::None
@@ -272,22 +278,23 @@ fn is_rejected_for_labels(case: &Case<'_, '_>, selector: &Labels, other: &Candid
 }
 
 /// Whether a template declares a target port of the Service.
-fn has_target(case: &Case<'_, '_>, template: &Template) -> bool {
+fn declares_target_port(case: &Case<'_, '_>, template: &Template) -> bool {
     let mut targets =
         case.service.ports.iter().filter_map(|port| target_ports::number(port, &template.ports));
     targets.any(|target| template.ports.iter().any(|port| port.number == target))
 }
 
 /// Whether a workload has no Service, and its labels, its name or its ports suggest that this Service is meant for it.
-fn is_obvious(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'_>) -> bool {
+fn is_likely_intended(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'_>) -> bool {
     other.lacks_service()
-        && (2 * score > EXACT * selector.iter().len()
+        && (2 * score > EXACT_MATCH_SCORE * selector.iter().len()
             || names::words(other.name) == names::words(&case.key.1)
-            || (!case.pods_known && other.template.is_some_and(|template| has_target(case, template))))
+            || (!case.pods_known
+                && other.template.is_some_and(|template| declares_target_port(case, template))))
 }
 
 /// Whether pods lack only labels that they may add at run time, as replicated databases do after an election.
-fn labels_itself(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
+fn may_add_labels_at_run_time(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
     const ROLES: [&str; 7] = ["active", "leader", "master", "primary", "replica", "slave", "standby"];
     let runs_kubectl =
         case.snapshot.related.self_labeling.contains(&(case.key.0.clone(), other.description.clone()));
@@ -301,25 +308,27 @@ fn labels_itself(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) 
 }
 
 /// The similarity score for a label that matches the selector exactly.
-const EXACT: usize = 8;
+const EXACT_MATCH_SCORE: usize = 8;
 /// The similarity score for a label that looks like a mistake, and for a workload that has the same name as the Service.
-const NEAR: usize = 7;
+const NEAR_MATCH_SCORE: usize = 7;
 
 fn similarity(selector: &Labels, service: &str, candidate: &Candidate<'_>) -> usize {
-    let of_label = |(key, wanted): &(Text, Text)| match candidate.labels.get(key) {
-        Some(value) if value == wanted => EXACT,
-        Some(value) if value.eq_ignore_ascii_case(wanted) || osa_distance(value, wanted) <= 2 => NEAR,
-        _ if candidate.labels.iter().any(|(_, value)| value == wanted) => NEAR,
+    let label_score = |(key, wanted): &(Text, Text)| match candidate.labels.get(key) {
+        Some(value) if value == wanted => EXACT_MATCH_SCORE,
+        Some(value) if value.eq_ignore_ascii_case(wanted) || osa_distance(value, wanted) <= 2 => {
+            NEAR_MATCH_SCORE
+        }
+        _ if candidate.labels.iter().any(|(_, value)| value == wanted) => NEAR_MATCH_SCORE,
         Some(value) if value.contains(&**wanted) || wanted.contains(&**value) => 2,
         _ => 0,
     };
-    let by_name =
+    let name_score =
         if candidate.name == service || candidate.labels.iter().any(|(_, value)| &**value == service) {
-            NEAR
+            NEAR_MATCH_SCORE
         } else {
             usize::from(candidate.name.starts_with(service) || service.starts_with(candidate.name))
         };
-    selector.iter().map(of_label).sum::<usize>() + by_name
+    selector.iter().map(label_score).sum::<usize>() + name_score
 }
 
 fn differences(selector: &Labels, labels: &Labels) -> String {

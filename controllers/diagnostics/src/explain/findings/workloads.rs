@@ -13,18 +13,18 @@ const IDENTITY_LABELS: [&str; 6] =
     ["app", "app.kubernetes.io/name", "component", "app.kubernetes.io/component", "tier", "role"];
 
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
-    findings.extend(namesake(case));
+    findings.extend(check_copied_selector(case));
     if !findings
         .iter()
         .any(|finding| [Code::MixedBackends.name(), Code::NamedPortMissing.name()].contains(&finding.reason))
     {
-        findings.extend(mixed(case).or_else(|| hook(case)));
+        findings.extend(check_mixed_workloads(case).or_else(|| check_helm_hooks(case)));
     }
 }
 
 /// Detects a selector that was copied from another Service. The workload that has the same name as this Service is then left without any
 /// Service.
-fn namesake(case: &Case<'_, '_>) -> Option<Finding> {
+fn check_copied_selector(case: &Case<'_, '_>) -> Option<Finding> {
     let (lookup, selected) = (case.lookup, case.applications.first()?);
     if selected.workload() == case.key.1 || !case.snapshot.has_all_services() {
         return None;
@@ -44,7 +44,7 @@ fn namesake(case: &Case<'_, '_>) -> Option<Finding> {
     })
 }
 
-fn mixed(case: &Case<'_, '_>) -> Option<Finding> {
+fn check_mixed_workloads(case: &Case<'_, '_>) -> Option<Finding> {
     let first = case.applications.iter().find(|app| !app.is_job())?;
     let differ = |other: &Application<'_>, key: &str| other.labels.get(key) != first.labels.get(key);
     let others = case.applications.iter().filter(|other| other.workload() != first.workload());
@@ -54,7 +54,7 @@ fn mixed(case: &Case<'_, '_>) -> Option<Finding> {
         if other.is_job() {
             return Some(Code::MixedBackends.warning(message("which receives traffic while it runs")));
         }
-        let [one, two] = [first, other].map(|app| {
+        let [first_image, other_image] = [first, other].map(|app| {
             app.profile.containers.first().and_then(|container| container.image.rsplit('/').next())
         });
         let identity = IDENTITY_LABELS.into_iter().find(|key| differ(other, key));
@@ -62,7 +62,7 @@ fn mixed(case: &Case<'_, '_>) -> Option<Finding> {
             || (identity.is_none() && VARIANT_LABELS.iter().any(|key| differ(other, key)))
         {
             None
-        } else if one == two {
+        } else if first_image == other_image {
             identity.map(|key| Code::MixedBackends.note(message(&format!("whose {key} labels differ"))))
         } else {
             Some(Code::MixedBackends.warning(message("which run different images")))
@@ -71,7 +71,7 @@ fn mixed(case: &Case<'_, '_>) -> Option<Finding> {
     findings.min_by_key(|finding| finding.severity)
 }
 
-fn hook(case: &Case<'_, '_>) -> Option<Finding> {
+fn check_helm_hooks(case: &Case<'_, '_>) -> Option<Finding> {
     let selector = case.service.selector.as_ref().filter(|_| !case.pods.is_empty())?;
     let (name, _) = case
         .snapshot

@@ -11,7 +11,7 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 pub(crate) use self::defaults::image_ports;
-pub(crate) use self::settings::{Meaning, Setting, Settings, bare, is_for_browser, is_loopback};
+pub(crate) use self::settings::{Meaning, Setting, Settings, is_for_browser, is_loopback, normalize_key};
 use crate::objects::IntOrText;
 
 /// The settings under each key of each ConfigMap, by namespace and name.
@@ -151,7 +151,7 @@ impl Container {
         let ports = items(&container["ports"]);
         let (readiness, liveness) = (&container["readinessProbe"], &container["livenessProbe"]);
         let probes = ["startupProbe", "readinessProbe", "livenessProbe"].into_iter();
-        let replaced = !items(&container["command"]).is_empty() || defaults::is_base_image(image);
+        let has_custom_command = !items(&container["command"]).is_empty() || defaults::is_base_image(image);
         let mut read = Self {
             name: text(&container["name"]).to_owned(),
             image: image.to_owned(),
@@ -165,8 +165,8 @@ impl Container {
                     .all(|action| readiness[action] == liveness[action]),
             program: match defaults::loopback_server(&line) {
                 Some(server) => Program::Loopback(server),
-                None if replaced && is_idle(&line) => Program::Idle,
-                None if replaced || tag.contains("fpm") => Program::Other,
+                None if has_custom_command && is_idle(&line) => Program::Idle,
+                None if has_custom_command || tag.contains("fpm") => Program::Other,
                 None => Program::Image,
             },
             settings: Settings::default(),
@@ -289,7 +289,7 @@ impl<'a> Configuration<'a> {
     }
 
     /// Whether an address is the value of a variable to which a port is appended elsewhere.
-    pub(crate) fn is_prefix(&self, address: &Setting) -> bool {
+    pub(crate) fn is_port_appended(&self, address: &Setting) -> bool {
         self.parts.iter().flat_map(|part| &part.prefixes).any(|variable| address.key.ends_with(variable))
     }
 

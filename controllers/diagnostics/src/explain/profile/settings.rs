@@ -20,9 +20,10 @@ const PORT_KEYS: &str = "apiport appport aspnetcorehttpports bindport flaskrunpo
 /// Endings of keys whose value is a host name, even without a scheme or a port.
 const HOST_KEYS: &str = "addr address endpoint host hostname server uri url";
 /// A key that contains one of these words configures a listener other than the main listener.
-const SIDE_KEYS: &str = "admin cluster debug diagnostic gossip health metric peer probe prof stat telemetry";
+const SECONDARY_LISTENER_KEYS: &str =
+    "admin cluster debug diagnostic gossip health metric peer probe prof stat telemetry";
 /// If a key contains one of these words, its value is not an address that the container connects to.
-const PASSIVE_KEYS: &str =
+const NON_DESTINATION_KEYS: &str =
     "allow callback cors external image issuer noproxy origin password public redirect secret token";
 /// Endings of keys whose value can be `USER:PASSWORD`, which looks like `HOST:PORT` if the password is a number.
 const CREDENTIAL_KEYS: &str =
@@ -61,7 +62,7 @@ pub(crate) struct Settings {
 }
 
 /// Returns `name` in lower case and without punctuation.
-pub(crate) fn bare(name: &str) -> String {
+pub(crate) fn normalize_key(name: &str) -> String {
     name.bytes().filter(u8::is_ascii_alphanumeric).map(|byte| char::from(byte.to_ascii_lowercase())).collect()
 }
 
@@ -71,11 +72,11 @@ pub(crate) fn is_loopback(host: &str) -> bool {
 
 /// Whether front-end build tools pass a variable with this key on to the browser.
 pub(crate) fn is_for_browser(key: &str) -> bool {
-    any("nextpublic nuxtpublic reactapp vite vueapp", |prefix| key.starts_with(prefix))
+    any_word("nextpublic nuxtpublic reactapp vite vueapp", |prefix| key.starts_with(prefix))
         && !key.starts_with("vitess")
 }
 
-fn any(list: &str, test: impl Fn(&str) -> bool) -> bool {
+fn any_word(list: &str, test: impl Fn(&str) -> bool) -> bool {
     list.split(' ').any(test)
 }
 
@@ -95,14 +96,16 @@ impl Settings {
         all
     }
 
-    /// The namespace and name of each Service that a host could stand for, for a pod in the namespace `home`.
-    pub(crate) fn services(&self, home: &str) -> Vec<(String, String)> {
+    /// The namespace and name of each Service that a host could stand for, for a pod in the namespace `pod_namespace`.
+    pub(crate) fn services(&self, pod_namespace: &str) -> Vec<(String, String)> {
         let mut keys = Vec::new();
         for setting in &self.found {
             let Meaning::Remote { host, .. } = &setting.meaning else { continue };
             // The Service's name is the first label of the host, or the second label if the host starts with the name of a pod.
             let names = host.split('.').take(2);
-            keys.extend(names.clone().map(|name| (home, name)).chain(host.split('.').skip(1).zip(names)));
+            keys.extend(
+                names.clone().map(|name| (pod_namespace, name)).chain(host.split('.').skip(1).zip(names)),
+            );
         }
         keys.into_iter().map(|(namespace, name)| (namespace.to_owned(), name.to_owned())).collect()
     }
@@ -115,10 +118,10 @@ impl Settings {
         if text.trim_end().contains(['\n', ' ', '{']) {
             return self.read_lines(name, text);
         }
-        let key = bare(name);
+        let key = normalize_key(name);
         for word in text.trim_end().split([',', ';']) {
             match word.split_once('=').filter(|(inner, _)| !inner.contains([':', '/'])) {
-                Some((inner, word)) => self.read_word(&format!("{key}{}", bare(inner)), name, word),
+                Some((inner, word)) => self.read_word(&format!("{key}{}", normalize_key(inner)), name, word),
                 None => self.read_word(&key, name, word),
             }
         }
@@ -143,7 +146,7 @@ impl Settings {
             let rest = rest.trim_start_matches(['(', '{']);
             let (name, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_')?);
             let port = rest.trim_start_matches([')', '}']).strip_prefix(':')?;
-            port.starts_with(|c: char| c.is_ascii_digit() || c == '$').then(|| bare(name))
+            port.starts_with(|c: char| c.is_ascii_digit() || c == '$').then(|| normalize_key(name))
         });
         self.prefixes.extend(variables.filter(|name| !name.is_empty()).take(MAX_SETTINGS));
         true
@@ -159,11 +162,11 @@ impl Settings {
                 continue;
             }
             let indent = line.len() - line.trim_start().len();
-            sections.retain(|(least, _)| *least <= indent);
+            sections.retain(|(min_indent, _)| *min_indent <= indent);
             let words: Vec<&str> = words(content.split(" #").next().unwrap_or_default()).collect();
             match words[..] {
-                [name] if content.starts_with('[') => sections = vec![(0, bare(name))],
-                [name] if content.ends_with([':', '{']) => sections.push((indent + 1, bare(name))),
+                [name] if content.starts_with('[') => sections = vec![(0, normalize_key(name))],
+                [name] if content.ends_with([':', '{']) => sections.push((indent + 1, normalize_key(name))),
                 // The name of an nginx upstream is not a DNS name, because nginx resolves it itself.
                 ["upstream", name, ..] => upstreams.push(name),
                 _ => {}
@@ -173,7 +176,7 @@ impl Settings {
                 if before.len() + section.len() > MAX_NAME || word.ends_with(':') {
                     continue;
                 }
-                let key = bare(before);
+                let key = normalize_key(before);
                 // In free text, a plain word is treated as a host name only if its key suggests a host name.
                 if !(before.starts_with("--")
                     || key.ends_with("host")
@@ -183,8 +186,8 @@ impl Settings {
                 {
                     continue;
                 }
-                let is_own = key.starts_with("listen") && matches!(section, "server" | "http");
-                let key = if is_own || section == "net" { key } else { format!("{section}{key}") };
+                let is_main_listener = key.starts_with("listen") && matches!(section, "server" | "http");
+                let key = if is_main_listener || section == "net" { key } else { format!("{section}{key}") };
                 // A word such as `--auth:value` contains a value in addition to the flag's name, so messages must not quote it.
                 let is_flag = before.starts_with("--") && !before.contains(':');
                 self.read_word(&key, if is_flag { before } else { origin }, word);
@@ -200,7 +203,11 @@ impl Settings {
             let name = if meaning == Meaning::Loopback {
                 let host = if word.contains("localhost") { "localhost" } else { "127.0.0.1" };
                 let address = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-                if bare(name) == key { format!("{name}={address}") } else { format!("{address} in {name}") }
+                if normalize_key(name) == key {
+                    format!("{name}={address}")
+                } else {
+                    format!("{address} in {name}")
+                }
             } else {
                 name.to_owned()
             };
@@ -211,14 +218,14 @@ impl Settings {
 
 fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
     if let Ok(port @ 1..) = word.parse::<u16>() {
-        let main = any(PORT_KEYS, |known| known == key);
+        let main = any_word(PORT_KEYS, |known| known == key);
         return (main || key.ends_with("port")).then_some((Meaning::Port { main }, Some(port)));
     }
     if key.ends_with(|c: char| c.is_ascii_digit()) && !word.contains([':', '.']) {
         return None;
     }
     let (scheme, rest) = word.split_once("://").unwrap_or(("", word));
-    if scheme.is_empty() && (key == "u" || any(CREDENTIAL_KEYS, |ending| key.ends_with(ending))) {
+    if scheme.is_empty() && (key == "u" || any_word(CREDENTIAL_KEYS, |ending| key.ends_with(ending))) {
         return None;
     }
     let authority = rest.rsplit('@').next()?.split(['/', '?']).next()?;
@@ -228,15 +235,15 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
     if matches!(host, "" | "0.0.0.0" | "*" | "+") {
         // Only a general key sets the main port. A more specific key, such as `--console-address`, may configure one of several listeners.
         let is_general = key.len() <= 1
-            || [BIND_KEYS, PORT_KEYS, "http"].iter().any(|keys| any(keys, |known| known == key))
-            || any("bind listen", |word| key.contains(word));
-        let main = is_general && !any(SIDE_KEYS, |side| key.contains(side));
+            || [BIND_KEYS, PORT_KEYS, "http"].iter().any(|keys| any_word(keys, |known| known == key))
+            || any_word("bind listen", |word| key.contains(word));
+        let main = is_general && !any_word(SECONDARY_LISTENER_KEYS, |marker| key.contains(marker));
         return port.map(|port| (Meaning::Port { main }, Some(port)));
     }
     if is_loopback(host) {
-        let binds = any(BIND_KEYS, |known| known == key)
+        let binds = any_word(BIND_KEYS, |known| known == key)
             || (key.contains("bind") || key.contains("listen"))
-                && (port.is_some() || !any(SIDE_KEYS, |side| key.contains(side)));
+                && (port.is_some() || !any_word(SECONDARY_LISTENER_KEYS, |marker| key.contains(marker)));
         if binds && (port.is_some() || port_text.is_empty()) {
             return Some((Meaning::Loopback, port));
         }
@@ -244,7 +251,7 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
     let is_address = port.is_some()
         || !matches!(scheme, "" | "file" | "unix" | "s3" | "gs")
         || host.contains(".svc")
-        || (word == host && any(HOST_KEYS, |ending| key.ends_with(ending)));
+        || (word == host && any_word(HOST_KEYS, |ending| key.ends_with(ending)));
     let is_label = |label: &str| {
         !label.is_empty()
             && label.trim_matches('-') == label
@@ -252,11 +259,11 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
     };
     let host = host.trim_end_matches('.');
     // If the host starts with a variable, as in `$(POD).web.shop.svc`, only the part after the variable arrives here.
-    let of_pods = host.strip_prefix('.').filter(|rest| rest.split('.').nth(2) == Some("svc"));
+    let after_pod_name = host.strip_prefix('.').filter(|rest| rest.split('.').nth(2) == Some("svc"));
     if !is_address
         || host.len() > 253
-        || !of_pods.unwrap_or(host).split('.').all(is_label)
-        || (any(PASSIVE_KEYS, |part| key.contains(part)) && !is_for_browser(key))
+        || !after_pod_name.unwrap_or(host).split('.').all(is_label)
+        || (any_word(NON_DESTINATION_KEYS, |part| key.contains(part)) && !is_for_browser(key))
     {
         return None;
     }
@@ -270,5 +277,8 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
         "mysql" | "jdbc:mysql" => Some(3306),
         _ => None,
     };
-    Some((Meaning::Remote { host: format!("{}{host}", of_pods.map_or("", |_| "*")), implied_port }, port))
+    Some((
+        Meaning::Remote { host: format!("{}{host}", after_pod_name.map_or("", |_| "*")), implied_port },
+        port,
+    ))
 }

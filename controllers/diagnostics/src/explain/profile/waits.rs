@@ -1,12 +1,12 @@
 //! The hosts that an init container's command waits for.
 
 /// Programs that succeed only if a server responds.
-const CONNECT: [&str; 9] =
+const CONNECTING_PROGRAMS: [&str; 9] =
     ["curl", "dockerize", "mongosh", "mysqladmin", "nc", "ncat", "pg_isready", "redis-cli", "wget"];
 /// Programs that succeed as soon as a name resolves.
-const RESOLVE: [&str; 2] = ["getent", "nslookup"];
+const RESOLVING_PROGRAMS: [&str; 2] = ["getent", "nslookup"];
 /// Signs that a script can finish although a step fails.
-const ESCAPES: [&str; 4] = ["if ", "|| true", "break", "exit 0"];
+const EARLY_EXIT_PATTERNS: [&str; 4] = ["if ", "|| true", "break", "exit 0"];
 
 #[derive(Debug)]
 pub(crate) struct Wait {
@@ -17,20 +17,23 @@ pub(crate) struct Wait {
 
 pub(super) fn read(command: &str) -> Vec<Wait> {
     let is_loop = ["until ", "while ", "wait"].iter().any(|word| command.contains(word));
-    if !is_loop || ESCAPES.iter().any(|sign| command.contains(sign)) {
+    if !is_loop || EARLY_EXIT_PATTERNS.iter().any(|sign| command.contains(sign)) {
         return Vec::new();
     }
-    command.split([';', '\n', '&', '|']).filter_map(of_step).collect()
+    command.split([';', '\n', '&', '|']).filter_map(parse_step).collect()
 }
 
-fn of_step(step: &str) -> Option<Wait> {
+fn parse_step(step: &str) -> Option<Wait> {
     let words = step.split([' ', '\t', '"', '\'', '=', '(', ')']).filter(|word| !word.is_empty());
     let mut words = words.take_while(|word| *word != "echo");
     let program = words.find_map(|word| {
         let name = word.rsplit('/').next()?;
-        (CONNECT.contains(&name) || RESOLVE.contains(&name) || name.starts_with("wait-for")).then_some(name)
+        (CONNECTING_PROGRAMS.contains(&name)
+            || RESOLVING_PROGRAMS.contains(&name)
+            || name.starts_with("wait-for"))
+        .then_some(name)
     })?;
-    let (arguments, resolves_only) = (words.collect::<Vec<_>>(), RESOLVE.contains(&program));
+    let (arguments, resolves_only) = (words.collect::<Vec<_>>(), RESOLVING_PROGRAMS.contains(&program));
     let is_port = |word: &str| word.parse::<u16>().is_ok();
     let host = arguments.iter().enumerate().find_map(|(position, word)| {
         let address = word.split_once("://").map_or(*word, |(_, rest)| rest);

@@ -112,7 +112,7 @@ impl Subject {
     }
 
     /// Whether the subject includes, or may include, the Service of this name.
-    fn concerns(&self, namespace: &str, service: &str) -> bool {
+    fn may_include_service(&self, namespace: &str, service: &str) -> bool {
         match self {
             Self::Service { namespace: subject, name } => subject == namespace && name == service,
             _ => self.is_in(namespace),
@@ -346,11 +346,11 @@ impl Snapshot {
         let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
         // Every Service is kept, because any Service may hold an address or port that the subject requests. Services outside the subject
         // may arrive as PartialObjectMetadata, when only their names are needed.
-        let concerned = self.subject.concerns(&key.0, &key.1);
-        let mut object: Service = if concerned { read(json)? } else { read(json).unwrap_or_default() };
+        let is_in_subject = self.subject.may_include_service(&key.0, &key.1);
+        let mut object: Service = if is_in_subject { read(json)? } else { read(json).unwrap_or_default() };
         object.metadata.managed_fields = None;
         object.spec.iter_mut().for_each(fill_cluster_ips);
-        if concerned {
+        if is_in_subject {
             self.index.apply_service(&wire);
             // The Service's history is also the history of its addresses and node ports.
             let described = match self.subject {
@@ -372,7 +372,10 @@ impl Snapshot {
     fn add_slice(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
         if self.subject.namespace().is_some() {
             let meta: MetaWire = partial::metadata(json)?;
-            if !self.subject.concerns(&meta.namespace, label(&meta, keys::SERVICE_NAME).unwrap_or_default()) {
+            if !self
+                .subject
+                .may_include_service(&meta.namespace, label(&meta, keys::SERVICE_NAME).unwrap_or_default())
+            {
                 self.published_in.extend(crate::cache::manager(&meta).map(|_| meta.namespace));
                 return Ok(());
             }
@@ -412,7 +415,7 @@ impl Snapshot {
     fn add_endpoints(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
         if self.subject.namespace().is_some() {
             let meta: MetaWire = partial::metadata(json)?;
-            if !self.subject.concerns(&meta.namespace, &meta.name) {
+            if !self.subject.may_include_service(&meta.namespace, &meta.name) {
                 self.published_in.insert(meta.namespace);
                 return Ok(());
             }
@@ -420,7 +423,7 @@ impl Snapshot {
         let wire: EndpointsWire = read(json)?;
         let meta = &wire.metadata;
         let key = (meta.namespace.clone(), meta.name.clone());
-        let subsets = wire.subsets.iter().map(|subset| routing(subset, &mut self.index.shared));
+        let subsets = wire.subsets.iter().map(|subset| routing_fields(subset, &mut self.index.shared));
         self.subsets.insert(key.clone(), subsets.collect());
         let mut addresses =
             wire.subsets.iter().flat_map(|subset| subset.addresses.iter().chain(&subset.not_ready_addresses));
@@ -526,7 +529,7 @@ fn read<T: DeserializeOwned>(json: &[u8]) -> Result<T, serde_json::Error> {
 }
 
 /// The part of a subset that decides where traffic goes.
-fn routing(wire: &SubsetWire, shared: &mut Interners) -> Subset {
+fn routing_fields(wire: &SubsetWire, shared: &mut Interners) -> Subset {
     let address = |wire: &AddressWire| SubsetAddress {
         ip: wire.ip.as_str().into(),
         hostname: (!wire.hostname.is_empty()).then(|| wire.hostname.as_str().into()),

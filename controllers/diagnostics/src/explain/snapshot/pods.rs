@@ -34,7 +34,7 @@ struct SpecOnly {
 }
 
 /// Returns the highest restart count in a pod. It searches the JSON text, so that healthy pods need not be parsed a second time.
-fn restarts(json: &[u8]) -> usize {
+fn max_restart_count(json: &[u8]) -> usize {
     static FIELD: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(br#""restartCount":"#));
     let counts = FIELD.find_iter(json).filter_map(|at| {
         usize::deserialize(&mut serde_json::Deserializer::from_slice(&json[at + FIELD.needle().len()..])).ok()
@@ -109,7 +109,7 @@ impl Snapshot {
             self.related.first_replicas.push(key.clone());
             Arc::new(read::<SpecOnly>(json).map(|pod| Profile::read(&pod.spec)).unwrap_or_default())
         });
-        if let count @ MANY_RESTARTS.. = restarts(json)
+        if let count @ MANY_RESTARTS.. = max_restart_count(json)
             && pod.ready
         {
             self.related.restarts.insert(key.clone(), count);
@@ -135,12 +135,12 @@ impl Snapshot {
 
     pub(super) fn add_pod(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
         // For pods in other namespaces only the labels are needed, and those are at the beginning of a large object.
-        let (wire, is_in) = if self.subject.namespace().is_none() {
+        let (wire, is_in_subject_namespace) = if self.subject.namespace().is_none() {
             (read(json)?, true)
         } else {
             partial::pod_if(json, |metadata| self.subject.is_in(&metadata.namespace))?
         };
-        if !is_in {
+        if !is_in_subject_namespace {
             if self.subject.is_of_services() {
                 self.insert_pod(&wire, None);
             }

@@ -31,10 +31,10 @@ struct PodDraft {
 struct Draft {
     pods: Vec<PodDraft>,
     families: Vec<&'static str>,
-    publish: bool,
-    by_name: bool,
+    publish_not_ready: bool,
+    uses_named_port: bool,
     hinting: usize,
-    max: usize,
+    max_per_slice: usize,
     zones: [Option<usize>; 4],
 }
 
@@ -63,15 +63,17 @@ fn draft() -> impl Strategy<Value = Draft> {
         1..5usize,
         zones,
     )
-        .prop_map(|(pods, families, publish, by_name, hinting, max, zones)| Draft {
-            pods,
-            families,
-            publish,
-            by_name,
-            hinting,
-            max,
-            zones,
-        })
+        .prop_map(
+            |(pods, families, publish_not_ready, uses_named_port, hinting, max_per_slice, zones)| Draft {
+                pods,
+                families,
+                publish_not_ready,
+                uses_named_port,
+                hinting,
+                max_per_slice,
+                zones,
+            },
+        )
 }
 
 impl PodDraft {
@@ -79,7 +81,7 @@ impl PodDraft {
         let ips: Vec<Value> = [format!("10.0.0.{}", number + 1), format!("fd00::{:x}", number + 1)]
             .into_iter()
             .zip(self.ips)
-            .filter(|(_, there)| *there)
+            .filter(|(_, has_address)| *has_address)
             .map(|(ip, _)| json!({"ip": ip}))
             .collect();
         let mut pod = json!({
@@ -124,21 +126,21 @@ impl Draft {
         json!({
             "metadata": {"name": "s", "namespace": "n", "uid": "service-uid", "annotations": mode},
             "spec": {"type": "ClusterIP", "clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"], "ipFamilies": self.families,
-                "selector": {"app": "s", "tier": "x"}, "publishNotReadyAddresses": self.publish,
+                "selector": {"app": "s", "tier": "x"}, "publishNotReadyAddresses": self.publish_not_ready,
                 "trafficDistribution": distribution,
-                "ports": [{"port": 80, "protocol": "TCP", "targetPort": if self.by_name { json!("http") } else { json!(8080) }}]},
+                "ports": [{"port": 80, "protocol": "TCP", "targetPort": if self.uses_named_port { json!("http") } else { json!(8080) }}]},
         })
     }
 
     fn question(&self) -> Question {
-        Question { max_endpoints_per_slice: self.max, ..Question::default() }
+        Question { max_endpoints_per_slice: self.max_per_slice, ..Question::default() }
     }
 
     /// Like `snapshot`, but with the slices that the plan creates. Also returns those slices as JSON.
     fn with_written_slices(&self) -> (Snapshot, Vec<Value>) {
         let mut snapshot = self.snapshot();
         let service = snapshot.index.service("n", "s").unwrap().clone();
-        let planned = Planned::of_pods(&snapshot.index, &service, self.max, true);
+        let planned = Planned::of_pods(&snapshot.index, &service, self.max_per_slice, true);
         let mut written = Vec::new();
         for (number, write) in planned.plan.writes.iter().enumerate() {
             assert!(matches!(write, SliceWrite::Create(_)));
@@ -163,10 +165,10 @@ fn explained(snapshot: &Snapshot, draft: &Draft) -> ServiceExplanation {
 }
 
 /// Slice, conditions and hints of each pod in each family.
-type Placed = BTreeMap<(String, String), (String, EndpointConditions, Option<EndpointHints>)>;
+type EndpointsByPod = BTreeMap<(String, String), (String, EndpointConditions, Option<EndpointHints>)>;
 
-fn placed_on_the_wire(slices: &[Value]) -> Placed {
-    let mut placed = Placed::new();
+fn endpoints_in_slices(slices: &[Value]) -> EndpointsByPod {
+    let mut by_pod = EndpointsByPod::new();
     for slice in slices {
         let name = slice["metadata"]["name"].as_str().unwrap();
         for endpoint in slice["endpoints"].as_array().unwrap() {
@@ -186,24 +188,24 @@ fn placed_on_the_wire(slices: &[Value]) -> Placed {
             });
             let pod = endpoint["targetRef"]["name"].as_str().unwrap().to_owned();
             let family = slice["addressType"].as_str().unwrap().to_owned();
-            assert!(placed.insert((family, pod), (name.to_owned(), conditions, hints)).is_none());
+            assert!(by_pod.insert((family, pod), (name.to_owned(), conditions, hints)).is_none());
         }
     }
-    placed
+    by_pod
 }
 
-fn placed_as_explained(explanation: &ServiceExplanation) -> Placed {
-    let mut placed = Placed::new();
+fn endpoints_in_explanation(explanation: &ServiceExplanation) -> EndpointsByPod {
+    let mut by_pod = EndpointsByPod::new();
     for pod in &explanation.pods {
         for family in &pod.families {
             assert_eq!(family.slice.is_some(), family.state != PodState::LeftOut, "{pod:?}");
             let (Some(slice), Some(conditions)) = (&family.slice, family.conditions) else { continue };
             assert_eq!(conditions.ready == Some(true), family.state == PodState::Ready, "{pod:?}");
             let key = (family.family.clone(), pod.name.clone());
-            placed.insert(key, (slice.clone(), conditions, family.hints.clone()));
+            by_pod.insert(key, (slice.clone(), conditions, family.hints.clone()));
         }
     }
-    placed
+    by_pod
 }
 
 proptest! {
@@ -211,7 +213,7 @@ proptest! {
     fn the_explanation_matches_the_written_slices(draft in draft()) {
         let (snapshot, written) = draft.with_written_slices();
         let explanation = explained(&snapshot, &draft);
-        prop_assert_eq!(placed_as_explained(&explanation), placed_on_the_wire(&written));
+        prop_assert_eq!(endpoints_in_explanation(&explanation), endpoints_in_slices(&written));
         prop_assert_eq!(explanation.slices.len(), written.len());
         prop_assert!(explanation.slices.iter().all(|slice| slice.state == SliceState::Right), "{:?}", explanation.slices);
         prop_assert!(explanation.pods.iter().all(|pod| pod.families.iter().all(|family| family.pending.is_none())));
@@ -237,32 +239,32 @@ proptest! {
         for pod in &explanation.pods {
             let number: usize = pod.name[1..].parse().unwrap();
             let drafted = &draft.pods[number];
-            let right = match pod.reason {
+            let is_supported = match pod.reason {
                 Reason::Ready => drafted.ready && !drafted.terminating,
-                Reason::Published => draft.publish && (!drafted.ready || drafted.terminating),
-                Reason::ConditionNotTrue => !drafted.ready && !drafted.terminating && !draft.publish,
+                Reason::Published => draft.publish_not_ready && (!drafted.ready || drafted.terminating),
+                Reason::ConditionNotTrue => !drafted.ready && !drafted.terminating && !draft.publish_not_ready,
                 Reason::Terminating => drafted.terminating,
                 Reason::TerminalPhase => drafted.finished,
                 Reason::NoAddress => drafted.ips == [false, false],
                 Reason::NoAddressOfFamily => drafted.ips != [true, true],
-                Reason::NoNode => drafted.node.is_none() && !draft.publish,
-                Reason::NodeUnknown => drafted.node.is_some_and(|node| node > 3) && !draft.publish,
-                Reason::NamedPortMissing => draft.by_name && !drafted.named_port,
+                Reason::NoNode => drafted.node.is_none() && !draft.publish_not_ready,
+                Reason::NodeUnknown => drafted.node.is_some_and(|node| node > 3) && !draft.publish_not_ready,
+                Reason::NamedPortMissing => draft.uses_named_port && !drafted.named_port,
                 _ => false,
             };
-            prop_assert!(right, "{:?} of {:?}", pod, drafted);
+            prop_assert!(is_supported, "{:?} of {:?}", pod, drafted);
         }
     }
 }
 
-fn plain(pods: Vec<PodDraft>) -> Draft {
+fn ipv4_draft(pods: Vec<PodDraft>) -> Draft {
     Draft {
         pods,
         families: vec!["IPv4"],
-        publish: false,
-        by_name: false,
+        publish_not_ready: false,
+        uses_named_port: false,
         hinting: 4,
-        max: 100,
+        max_per_slice: 100,
         zones: [Some(0); 4],
     }
 }
@@ -290,7 +292,7 @@ fn a_readiness_gate_is_distinguished_from_a_failing_condition() {
             "condition ContainersReady is False (Down: a is down)",
         ),
     ] {
-        let mut snapshot = plain(Vec::new()).snapshot();
+        let mut snapshot = ipv4_draft(Vec::new()).snapshot();
         let mut pod = PodDraft { ready: false, ..good_pod() }.json(0);
         pod["spec"]["readinessGates"] = json!([{"conditionType": gate}]);
         pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False"},
@@ -303,14 +305,14 @@ fn a_readiness_gate_is_distinguished_from_a_failing_condition() {
 
 #[test]
 fn pods_that_almost_match_are_found() {
-    let mut snapshot = plain(Vec::new()).snapshot();
-    let mut off = good_pod().json(0);
-    off["metadata"]["labels"] = json!({"app": "s", "tier": "y"});
+    let mut snapshot = ipv4_draft(Vec::new()).snapshot();
+    let mut one_label_off = good_pod().json(0);
+    one_label_off["metadata"]["labels"] = json!({"app": "s", "tier": "y"});
     let mut elsewhere = good_pod().json(1);
     elsewhere["metadata"]["namespace"] = "other".into();
-    let mut far = good_pod().json(2);
-    far["metadata"]["labels"] = json!({"app": "q"});
-    for pod in [&off, &elsewhere, &far] {
+    let mut unrelated = good_pod().json(2);
+    unrelated["metadata"]["labels"] = json!({"app": "q"});
+    for pod in [&one_label_off, &elsewhere, &unrelated] {
         add(&mut snapshot, Kind::Pod, pod);
     }
     let explanation = service(&snapshot, "n", "s", &Question::default()).unwrap();
@@ -331,7 +333,7 @@ fn pods_that_almost_match_are_found() {
 
 #[test]
 fn unreadable_nodes_are_reported_as_unknown() {
-    let draft = plain(vec![good_pod()]);
+    let draft = ipv4_draft(vec![good_pod()]);
     let mut snapshot = Snapshot::new(Subject::Service { namespace: "n".into(), name: "s".into() });
     add(&mut snapshot, Kind::Service, &draft.service());
     add(&mut snapshot, Kind::Pod, &draft.pods[0].json(0));
@@ -346,7 +348,7 @@ fn unreadable_nodes_are_reported_as_unknown() {
 
 #[test]
 fn similar_names_are_suggested_for_an_unknown_service() {
-    let mut snapshot = plain(Vec::new()).snapshot();
+    let mut snapshot = ipv4_draft(Vec::new()).snapshot();
     for (namespace, name) in [("n", "hello"), ("n", "hello-np"), ("n", "registry"), ("m", "helo")] {
         add(&mut snapshot, Kind::Service, &json!({"metadata": {"name": name, "namespace": namespace}}));
     }
@@ -387,9 +389,9 @@ fn the_documentation_and_the_schema_are_current() {
 }
 
 /// A snapshot for explaining an address, a node port or a ServiceCIDR. Its Service `n/s` has 10.96.0.9 and the node port 30080.
-fn with_values(subject: Subject) -> Snapshot {
+fn snapshot_with_allocations(subject: Subject) -> Snapshot {
     let mut snapshot = Snapshot::new(subject);
-    let mut object = plain(Vec::new()).service();
+    let mut object = ipv4_draft(Vec::new()).service();
     object["spec"]["type"] = "NodePort".into();
     object["spec"]["ports"][0]["nodePort"] = 30080.into();
     add(&mut snapshot, Kind::Service, &object);
@@ -419,7 +421,7 @@ fn addresses_and_node_ports_are_explained_with_their_holder() {
         ("10.9.9.9", Holding::Unavailable, "not in any ServiceCIDR"),
     ] {
         let ip: std::net::IpAddr = ip.parse().unwrap();
-        let found = address(&with_values(Subject::Address(ip)), ip);
+        let found = address(&snapshot_with_allocations(Subject::Address(ip)), ip);
         assert_eq!(found.holding, holding, "{found:?}");
         assert!(found.message.contains(words), "{found:?}");
     }
@@ -428,19 +430,23 @@ fn addresses_and_node_ports_are_explained_with_their_holder() {
         (30500, Holding::Free, "not used by any Service"),
         (8080, Holding::Unavailable, "not in any node port range"),
     ] {
-        let found = node_port(&with_values(Subject::NodePort(port)), port);
+        let found = node_port(&snapshot_with_allocations(Subject::NodePort(port)), port);
         assert_eq!(found.holding, holding, "{found:?}");
         assert!(found.message.contains(words), "{found:?}");
     }
-    let found =
-        cidr(&with_values(Subject::Cidr("kubernetes".into())), "kubernetes", &Question::default()).unwrap();
+    let found = cidr(
+        &snapshot_with_allocations(Subject::Cidr("kubernetes".into())),
+        "kubernetes",
+        &Question::default(),
+    )
+    .unwrap();
     assert_eq!((found.usable, found.blockers.count), (true, 2));
 }
 
 #[test]
 fn a_pod_explanation_lists_selecting_and_nearly_selecting_services() {
     let mut snapshot = Snapshot::new(Subject::Pod { namespace: "n".into(), name: "p00".into() });
-    let draft = plain(vec![PodDraft { ready: false, ..good_pod() }]);
+    let draft = ipv4_draft(vec![PodDraft { ready: false, ..good_pod() }]);
     add(&mut snapshot, Kind::Node, &json!({"metadata": {"name": "node-0"}}));
     add(&mut snapshot, Kind::Service, &draft.service());
     let mut near = draft.service();

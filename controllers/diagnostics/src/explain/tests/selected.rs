@@ -7,13 +7,13 @@ use super::*;
 /// An object gets the same explanation whether it is selected by labels or by name, regardless of the order in which objects are added.
 #[test]
 fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
-    let managed = |object: &Value, manager: &str, time: &str| {
+    let with_manager = |object: &Value, manager: &str, time: &str| {
         let mut object = object.clone();
         object["metadata"]["managedFields"] =
             json!([{"manager": manager, "operation": "Update", "time": time}]);
         object
     };
-    let draft = plain(vec![good_pod(), PodDraft { ready: false, ..good_pod() }]);
+    let draft = ipv4_draft(vec![good_pod(), PodDraft { ready: false, ..good_pod() }]);
     let (_, slices) = draft.with_written_slices();
     let mut objects = vec![
         (Kind::Node, json!({"metadata": {"name": "node-0"}})),
@@ -25,14 +25,16 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
         let mut object = draft.service();
         object["metadata"]["name"] = name.into();
         object["metadata"]["labels"] = json!({"team": if name == "u" { "b" } else { "a" }});
-        objects.push((Kind::Service, managed(&object, name, "2026-01-01T00:00:00Z")));
+        objects.push((Kind::Service, with_manager(&object, name, "2026-01-01T00:00:00Z")));
     }
-    let slices =
-        slices.iter().map(|slice| (Kind::EndpointSlice, managed(slice, "slicer", "2026-01-02T00:00:00Z")));
+    let slices = slices
+        .iter()
+        .map(|slice| (Kind::EndpointSlice, with_manager(slice, "slicer", "2026-01-02T00:00:00Z")));
     objects.extend(slices);
     let pods = draft.pods.iter().enumerate();
-    objects
-        .extend(pods.map(|(n, pod)| (Kind::Pod, managed(&pod.json(n), "kubelet", "2026-01-03T00:00:00Z"))));
+    objects.extend(
+        pods.map(|(n, pod)| (Kind::Pod, with_manager(&pod.json(n), "kubelet", "2026-01-03T00:00:00Z"))),
+    );
     let snapshot = |subject: Subject, reversed: bool| {
         let mut snapshot = Snapshot::new(subject);
         let mut objects: Vec<_> = objects.iter().collect();
@@ -55,15 +57,16 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
         assert_eq!(all.selected(), ["s", "t"]);
         for name in ["s", "t"] {
             let one = snapshot(Subject::Service { namespace: "n".into(), name: name.into() }, false);
-            let of = |from: &Snapshot| text(service(from, "n", name, &question).map(|e| json!(e)));
-            assert_eq!(of(&all), of(&one));
+            let explanation_from =
+                |from: &Snapshot| text(service(from, "n", name, &question).map(|e| json!(e)));
+            assert_eq!(explanation_from(&all), explanation_from(&one));
         }
         let all = selected(Kind::Pod, "app=s,tier in (x, y)", reversed);
         assert_eq!(all.selected(), ["p00", "p01"]);
         for name in ["p00", "p01"] {
             let one = snapshot(Subject::Pod { namespace: "n".into(), name: name.into() }, false);
-            let of = |from: &Snapshot| text(pod(from, "n", name, &question).map(|e| json!(e)));
-            assert_eq!(of(&all), of(&one));
+            let explanation_from = |from: &Snapshot| text(pod(from, "n", name, &question).map(|e| json!(e)));
+            assert_eq!(explanation_from(&all), explanation_from(&one));
         }
         assert!(selected(Kind::Service, "team=c", reversed).selected().is_empty());
         assert!(selected(Kind::Pod, "app!=s", reversed).selected().is_empty());
@@ -77,7 +80,7 @@ fn event(kind: &str, name: &str, reason: &str) -> Value {
 
 #[test]
 fn the_history_of_an_address_or_port_includes_its_service() {
-    let mut holder = plain(Vec::new()).service();
+    let mut holder = ipv4_draft(Vec::new()).service();
     holder["spec"]["ports"][0]["nodePort"] = 30080.into();
     holder["metadata"]["managedFields"] =
         json!([{"manager": "kubectl", "operation": "Update", "time": "2026-01-01T00:00:00Z"}]);

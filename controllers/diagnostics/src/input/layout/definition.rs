@@ -37,7 +37,7 @@ pub(super) enum Role {
     /// Any other kind that makes a reference or is the target of one.
     Linked,
     /// An object that may affect other objects although they do not refer to it, such as a Namespace or an operator's custom resource.
-    Ambient,
+    Global,
     Unrelated,
 }
 
@@ -46,13 +46,13 @@ impl Role {
         match Kind::named(group, kind) {
             Some(Kind::Service) => Self::Service,
             Some(Kind::Pod) => Self::Workload,
-            Some(Kind::Node | Kind::Event | Kind::IpAddress | Kind::NodePort) => Self::Ambient,
+            Some(Kind::Node | Kind::Event | Kind::IpAddress | Kind::NodePort) => Self::Global,
             Some(_) => Self::Linked,
             None if workload::KINDS.contains(&kind) || workload::is_custom_workload(object) => Self::Workload,
             None if PoolObjects::reads(group, kind) => Self::Pool,
             None if kind == "ConfigMap" || references::is_read(group, kind) => Self::Linked,
             None if kind == "Namespace" || kind.ends_with("NetworkPolicy") || !strict::is_built_in(group) => {
-                Self::Ambient
+                Self::Global
             }
             None => Self::Unrelated,
         }
@@ -73,7 +73,7 @@ pub(super) enum Name {
     /// NetworkPolicies, by namespace and the first label of their pod selector.
     Policies(Key),
     /// Workloads, by namespace and the words of their name.
-    Namesakes(Key),
+    WorkloadsByName(Key),
     /// Services in any namespace, by name or label.
     AnyService(String),
     /// Workloads in any namespace, by pod label.
@@ -127,41 +127,46 @@ impl Definition {
         id
     }
 
-    fn local(&self, name: &str) -> Key {
+    fn key_in_namespace(&self, name: &str) -> Key {
         (self.id.key.0.clone(), name.to_owned())
     }
 
-    fn namesakes(&self) -> Name {
-        Name::Namesakes(self.local(&name_words(&self.id.key.1).join("-")))
+    fn workload_name_key(&self) -> Name {
+        Name::WorkloadsByName(self.key_in_namespace(&name_words(&self.id.key.1).join("-")))
     }
 
     pub(super) fn links(&self) -> Links {
         let (object, mut links) = (self.value(), Links::default());
         match (self.role, self.id.kind.as_str()) {
-            (Role::Ambient | Role::Unrelated, _) => {}
+            (Role::Global | Role::Unrelated, _) => {}
             (Role::Service, _) => self.link_service(&object, &mut links),
             (Role::Workload, _) => self.link_workload(&object, &mut links),
             (Role::Pool, _) => {
-                links.share(Name::Balancers);
+                links.add_mutual_reference(Name::Balancers);
                 links.references.push(Name::Ranges);
             }
-            (_, "ServiceCIDR" | "NodePortRange" | "ServicePool") => links.share(Name::Ranges),
+            (_, "ServiceCIDR" | "NodePortRange" | "ServicePool") => links.add_mutual_reference(Name::Ranges),
             (_, "ConfigMap") => {
                 links.names.push(Name::ConfigMap(self.id.key.clone()));
                 links.references.extend(
-                    Settings::of_config_map(&object).values().flat_map(|settings| self.called(settings)),
+                    Settings::of_config_map(&object)
+                        .values()
+                        .flat_map(|settings| self.referenced_services(settings)),
                 );
             }
             (_, "Endpoints" | "EndpointSlice") => {
                 let service =
                     object["metadata"]["labels"][keys::SERVICE_NAME].as_str().unwrap_or(&self.id.key.1);
-                links.names.extend([service, ""].map(|name| Name::Endpoints(self.local(name))));
-                links.references.push(Name::Service(self.local(service)));
+                links.names.extend([service, ""].map(|name| Name::Endpoints(self.key_in_namespace(name))));
+                links.references.push(Name::Service(self.key_in_namespace(service)));
             }
             (_, "NetworkPolicy") => {
                 links.labels = labels(&object["spec"]["podSelector"]["matchLabels"]);
-                links.names.push(Name::Policies(self.local(&links.labels[0])));
-                links.hints.extend([Name::Pods(self.local(&links.labels[0])), Name::AnyPods(String::new())]);
+                links.names.push(Name::Policies(self.key_in_namespace(&links.labels[0])));
+                links.hints.extend([
+                    Name::Pods(self.key_in_namespace(&links.labels[0])),
+                    Name::AnyPods(String::new()),
+                ]);
             }
             (_, "ServiceMonitor") => {
                 let label = labels(&object["spec"]["selector"]["matchLabels"]).remove(0);
@@ -172,58 +177,60 @@ impl Definition {
                 links.references.extend(backends.into_iter().map(|backend| Name::Service(backend.service)));
             }
         }
-        links.references.extend(links.labels.iter().map(|label| Name::Policies(self.local(label))));
+        links
+            .references
+            .extend(links.labels.iter().map(|label| Name::Policies(self.key_in_namespace(label))));
         links
     }
 
     fn link_service(&self, object: &Value, links: &mut Links) {
         let (spec, key) = (&object["spec"], &self.id.key);
-        links.share(Name::Service(key.clone()));
+        links.add_mutual_reference(Name::Service(key.clone()));
         links.names.push(Name::AnyService(key.1.clone()));
         links.names.extend(labels(&object["metadata"]["labels"]).into_iter().map(Name::AnyService));
         links.references.extend([Name::Endpoints(key.clone()), Name::Ranges]);
-        links.hints.push(self.namesakes());
+        links.hints.push(self.workload_name_key());
         if spec["selector"].is_object() {
             links.labels = labels(&spec["selector"]);
-            links.names.push(Name::Selectors(self.local(&links.labels[0])));
-            links.references.push(Name::Pods(self.local(&links.labels[0])));
+            links.names.push(Name::Selectors(self.key_in_namespace(&links.labels[0])));
+            links.references.push(Name::Pods(self.key_in_namespace(&links.labels[0])));
         } else {
-            links.hints.push(Name::Endpoints(self.local("")));
+            links.hints.push(Name::Endpoints(self.key_in_namespace("")));
         }
         for value in Service::deserialize(object).iter().flat_map(claims::values) {
-            links.share(Name::Claim(value));
+            links.add_mutual_reference(Name::Claim(value));
         }
         if spec["type"] == "LoadBalancer" {
-            links.share(Name::Balancers);
+            links.add_mutual_reference(Name::Balancers);
         }
     }
 
     fn link_workload(&self, object: &Value, links: &mut Links) {
         let template = workload::template_path(&self.id.kind).iter().fold(object, |value, name| &value[name]);
         links.labels = labels(&template["metadata"]["labels"]);
-        links.names.push(self.namesakes());
+        links.names.push(self.workload_name_key());
         for label in &links.labels {
-            links.names.extend([Name::Pods(self.local(label)), Name::AnyPods(label.clone())]);
-            links.hints.push(Name::Selectors(self.local(label)));
+            links.names.extend([Name::Pods(self.key_in_namespace(label)), Name::AnyPods(label.clone())]);
+            links.hints.push(Name::Selectors(self.key_in_namespace(label)));
         }
         let governing = object["spec"]["serviceName"].as_str();
-        links.references.extend(governing.map(|name| Name::Service(self.local(name))));
+        links.references.extend(governing.map(|name| Name::Service(self.key_in_namespace(name))));
         let profile = Profile::read(&template["spec"]);
         for container in profile.containers.iter().chain(&profile.init_containers) {
-            links.references.extend(self.called(&container.settings));
+            links.references.extend(self.referenced_services(&container.settings));
             let maps = container.config_maps.iter();
-            links.references.extend(maps.map(|(name, _)| Name::ConfigMap(self.local(name))));
+            links.references.extend(maps.map(|(name, _)| Name::ConfigMap(self.key_in_namespace(name))));
         }
     }
 
-    fn called(&self, settings: &Settings) -> impl Iterator<Item = Name> {
+    fn referenced_services(&self, settings: &Settings) -> impl Iterator<Item = Name> {
         settings.services(&self.id.key.0).into_iter().map(Name::Service)
     }
 }
 
 impl Links {
     /// Gives the definition this name, and makes it refer to all other definitions that have the same name.
-    fn share(&mut self, name: Name) {
+    fn add_mutual_reference(&mut self, name: Name) {
         self.names.push(name.clone());
         self.references.push(name);
     }

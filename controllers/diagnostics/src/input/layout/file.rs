@@ -3,7 +3,7 @@
 use std::path::{Component, Path};
 
 /// Folders whose subfolders are environments.
-const PARENTS: [&str; 4] = ["clusters", "environments", "envs", "overlays"];
+const ENVIRONMENT_PARENTS: [&str; 4] = ["clusters", "environments", "envs", "overlays"];
 
 #[derive(Debug, Default)]
 pub(super) struct File {
@@ -21,7 +21,7 @@ impl File {
     }
 
     /// Whether the two files may be applied to the same cluster.
-    pub(super) fn sees(&self, other: &Self) -> bool {
+    pub(super) fn may_share_cluster_with(&self, other: &Self) -> bool {
         self.environment.is_none() || other.environment.is_none() || self.environment == other.environment
     }
 
@@ -54,10 +54,10 @@ pub(super) fn assign_environments(files: &mut [File]) {
 
 fn environment(path: &[String], depth: usize) -> Option<String> {
     let name = path[depth].as_str();
-    let is_listed = (1..path.len() - 1).contains(&depth)
-        && PARENTS.contains(&path[depth - 1].as_str())
+    let is_environment_folder = (1..path.len() - 1).contains(&depth)
+        && ENVIRONMENT_PARENTS.contains(&path[depth - 1].as_str())
         && !matches!(name, "base" | "common" | "shared");
-    environment_in(name).or(is_listed.then_some(name)).map(ToOwned::to_owned)
+    environment_in(name).or(is_environment_folder.then_some(name)).map(ToOwned::to_owned)
 }
 
 /// The first well-known environment among the words of a name.

@@ -52,7 +52,10 @@ impl<'a> Index<'a> {
 
     /// The definitions of `object` that the definition `from` can refer to. Definitions for a different environment are left out.
     pub(super) fn visible(&self, from: usize, object: usize) -> impl Iterator<Item = usize> {
-        self.by_object[&object].iter().copied().filter(move |to| self.file(from).sees(self.file(*to)))
+        self.by_object[&object]
+            .iter()
+            .copied()
+            .filter(move |to| self.file(from).may_share_cluster_with(self.file(*to)))
     }
 
     fn nearest(&self, from: usize, object: usize) -> impl Iterator<Item = usize> {
@@ -74,7 +77,7 @@ impl<'a> Index<'a> {
             Name::Selectors(_) => other.labels.iter().all(|label| referrer.labels.contains(label)),
             _ => true,
         };
-        has_labels && self.file(from).sees(self.file(to))
+        has_labels && self.file(from).may_share_cluster_with(self.file(to))
     }
 
     /// Finds the objects that have any definition which matches a reference, and returns the nearest definitions of those objects.
@@ -88,7 +91,7 @@ impl<'a> Index<'a> {
     ///
     /// A target is omitted if it is nearer to a different definition of the referring object. It is still kept if it is nearer to `from`
     /// than all the targets that do belong with `from`.
-    fn own_targets(&self, from: usize, name: &Name, targets: &[usize]) -> Vec<usize> {
+    fn targets_belonging_with(&self, from: usize, name: &Name, targets: &[usize]) -> Vec<usize> {
         let is_copy = |other: usize| self.is_copy(from, other);
         let (mut kept, others): (Vec<usize>, Vec<usize>) =
             targets.iter().partition(|to| self.nearest(**to, self.objects[from]).any(is_copy));
@@ -116,7 +119,7 @@ impl<'a> Index<'a> {
     }
 
     /// Returns a few of the objects that have `name`, from the files that are next to the file of `from` in path order.
-    fn around(&self, from: usize, name: &Name) -> Vec<usize> {
+    fn objects_in_adjacent_files(&self, from: usize, name: &Name) -> Vec<usize> {
         let all = self.named(name);
         let (before, after) =
             all.split_at(all.partition_point(|to| self.file(*to).path < self.file(from).path));
@@ -128,7 +131,7 @@ impl<'a> Index<'a> {
     }
 
     /// For a reference that matches nothing, returns the names under which the intended object may be found.
-    fn guesses(&self, from: usize, name: &Name) -> Vec<Name> {
+    fn fallback_names(&self, from: usize, name: &Name) -> Vec<Name> {
         match name {
             Name::Pods(_) => self.links[from].labels.iter().cloned().map(Name::AnyPods).collect(),
             Name::Service((_, name)) | Name::AnyService(name) => {
@@ -149,9 +152,9 @@ impl<'a> Index<'a> {
             for name in &self.links[from].references {
                 let targets = self.targets(from, name);
                 if !targets.iter().any(|to| self.matches(from, name, *to)) {
-                    hints.extend(self.guesses(from, name).into_iter().map(|name| (from, name)));
+                    hints.extend(self.fallback_names(from, name).into_iter().map(|name| (from, name)));
                 }
-                let kept = self.own_targets(from, name, &targets);
+                let kept = self.targets_belonging_with(from, name, &targets);
                 for to in targets.into_iter().filter(|to| !subject_objects.contains(&self.objects[*to])) {
                     // The entry is created even if it stays empty, because that keeps a hint from adding the object later.
                     let known = resolved.entry(self.objects[to]).or_default();
@@ -162,7 +165,7 @@ impl<'a> Index<'a> {
                             // too.
                             Name::ConfigMap(_) => pending.push(to),
                             Name::Pods(_) | Name::Service(_) | Name::AnyService(_) => {
-                                hints.extend(self.surroundings(to));
+                                hints.extend(self.related_names(to));
                             }
                             _ => {}
                         }
@@ -171,13 +174,15 @@ impl<'a> Index<'a> {
             }
         }
         while let Some((from, name)) = hints.pop_front() {
-            for object in
-                self.around(from, &name).into_iter().filter(|object| !subject_objects.contains(object))
+            for object in self
+                .objects_in_adjacent_files(from, &name)
+                .into_iter()
+                .filter(|object| !subject_objects.contains(object))
             {
                 resolved.entry(object).or_insert_with(|| {
                     let to = self.nearest(from, object).min_by_key(|to| self.definitions[*to].digest);
                     let workload = to.filter(|to| self.definitions[*to].role == Role::Workload);
-                    hints.extend(workload.into_iter().flat_map(|workload| self.surroundings(workload)));
+                    hints.extend(workload.into_iter().flat_map(|workload| self.related_names(workload)));
                     Vec::from_iter(to)
                 });
             }
@@ -187,7 +192,7 @@ impl<'a> Index<'a> {
 
     /// The related objects that the rules read together with a target: a Service's pods, and a workload's Services, ConfigMaps and
     /// policies.
-    fn surroundings(&self, target: usize) -> impl Iterator<Item = (usize, Name)> {
+    fn related_names(&self, target: usize) -> impl Iterator<Item = (usize, Name)> {
         let names = self.links[target].references.iter().chain(&self.links[target].hints);
         names
             .filter(|name| {

@@ -144,8 +144,8 @@ impl Layout {
         let folders =
             Arc::new(namespaces::assign(&mut self.files, &mut self.definitions, namespace, is_chosen));
         let (objects, findings) = (self.objects(), self.findings());
-        let is_whole = self.is_one_cluster(&objects);
-        let selections = if is_whole {
+        let is_single_set = self.is_one_cluster(&objects);
+        let selections = if is_single_set {
             vec![Selection { subjects: (0..objects.len()).collect(), ..Selection::default() }]
         } else {
             self.select(&objects)
@@ -167,7 +167,7 @@ impl Layout {
                 .iter()
                 .map(|position| fingerprint(&file(position).name, &self.definitions[*position].json));
             Set {
-                members: (!is_whole).then(|| members.collect()),
+                members: (!is_single_set).then(|| members.collect()),
                 objects: all,
                 files: files.clone().map(|file| file.name.clone()).collect(),
                 view,
@@ -191,7 +191,7 @@ impl Layout {
         let (mut first, mut exposed) = (HashMap::default(), HashMap::default());
         let object = |position: usize| {
             let definition = &self.definitions[position];
-            if matches!(definition.role, Role::Ambient | Role::Unrelated) {
+            if matches!(definition.role, Role::Global | Role::Unrelated) {
                 return position;
             }
             // A manifest is applied on top of a stored object, so the two are not alternatives.
@@ -232,24 +232,26 @@ impl Layout {
         let index = Index::new(&self.files, &self.definitions, objects);
         // The files of a folder are equally near to all other files, so they are checked together. The exception is a file that defines the
         // same object as another file of its folder.
-        let has_rival = |position: &usize| {
+        let has_duplicate_in_folder = |position: &usize| {
             let mut others = index.visible(*position, objects[*position]).map(|other| index.file(other));
             others.any(|other| {
                 other.folder() == index.file(*position).folder() && other.name != index.file(*position).name
             })
         };
-        let rivals: HashSet<_> =
-            (0..objects.len()).filter(has_rival).map(|position| &index.file(position).name).collect();
+        let files_with_duplicates: HashSet<_> = (0..objects.len())
+            .filter(has_duplicate_in_folder)
+            .map(|position| &index.file(position).name)
+            .collect();
         let mut places: BTreeMap<_, Vec<usize>> = BTreeMap::new();
-        let mut ambient = BTreeMap::new();
+        let mut global_objects = BTreeMap::new();
         for (position, definition) in self.definitions.iter().enumerate() {
             let file = &self.files[definition.file];
             places
-                .entry((file.folder(), &file.environment, rivals.get(&file.name)))
+                .entry((file.folder(), &file.environment, files_with_duplicates.get(&file.name)))
                 .or_default()
                 .push(position);
-            if definition.role == Role::Ambient {
-                ambient.insert((&definition.id, definition.digest, &file.environment), position);
+            if definition.role == Role::Global {
+                global_objects.insert((&definition.id, definition.digest, &file.environment), position);
             }
         }
         let mut selections = Vec::new();
@@ -264,24 +266,35 @@ impl Layout {
                 selection.subjects.extend(subjects);
                 selection.targets.extend(resolved.into_values().flatten());
             } else {
-                let turns = resolved.values().map(Vec::len).fold(1, usize::max);
-                selections.extend((0..turns).map(|turn| self.take_turn(&subjects, &resolved, turn)));
+                let alternative_count = resolved.values().map(Vec::len).fold(1, usize::max);
+                selections.extend(
+                    (0..alternative_count)
+                        .map(|alternative| self.select_alternative(&subjects, &resolved, alternative)),
+                );
             }
         }
         selections.extend(shared.into_values());
         for Selection { subjects, targets, .. } in &mut selections {
-            targets
-                .extend(ambient.values().filter(|other| index.file(subjects[0]).sees(index.file(**other))));
+            targets.extend(
+                global_objects
+                    .values()
+                    .filter(|other| index.file(subjects[0]).may_share_cluster_with(index.file(**other))),
+            );
         }
         selections
     }
 
-    /// Selects one definition of each object. If several definitions are equally near, `turn` chooses among them.
-    fn take_turn(&self, subjects: &[usize], resolved: &index::Resolved, turn: usize) -> Selection {
+    /// Selects one definition of each object. If several definitions are equally near, `alternative` chooses among them.
+    fn select_alternative(
+        &self,
+        subjects: &[usize],
+        resolved: &index::Resolved,
+        alternative: usize,
+    ) -> Selection {
         let mut selection = Selection { subjects: subjects.to_vec(), ..Selection::default() };
-        selection.view.is_repeat = turn > 0;
+        selection.view.is_repeat = alternative > 0;
         for tied in resolved.values().filter(|tied| !tied.is_empty()) {
-            let target = tied[turn % tied.len()];
+            let target = tied[alternative % tied.len()];
             selection.targets.push(target);
             selection.view.tied.extend((tied.len() > 1).then(|| self.definitions[target].id.clone()));
         }
@@ -299,7 +312,7 @@ impl Layout {
                 services.entry(&definition.id).or_default().push(position);
             }
         }
-        let duplicates = services.into_values().filter_map(|copies| self.duplicate(copies));
+        let duplicates = services.into_values().filter_map(|copies| self.duplicate_service_finding(copies));
         let mut findings: HashMap<_, Vec<_>> = HashMap::default();
         for (position, finding) in duplicates.chain(namespaces::notes(&self.files, &self.definitions)) {
             findings.entry(position).or_default().push((self.definitions[position].id.clone(), finding));
@@ -308,7 +321,7 @@ impl Layout {
     }
 
     /// The single finding for a Service that several files define, with the position of the definition to report it on.
-    fn duplicate(&self, mut copies: Vec<usize>) -> Option<(usize, Finding)> {
+    fn duplicate_service_finding(&self, mut copies: Vec<usize>) -> Option<(usize, Finding)> {
         copies.dedup_by_key(|position| self.definitions[*position].file);
         let last = *copies.last().filter(|_| copies.len() > 1)?;
         let file = |position: usize| &self.files[self.definitions[position].file];

@@ -41,10 +41,13 @@ fn is_application(definition: &Definition) -> bool {
 /// Gives every definition a namespace, and returns the folders of the input that Argo CD or Flux applies.
 pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, is_chosen: bool) -> Folders {
     let mut destinations = HashMap::default();
-    let mut named: HashMap<Vec<String>, HashSet<&str>> = HashMap::default();
+    let mut namespaces_by_folder: HashMap<Vec<String>, HashSet<&str>> = HashMap::default();
     for definition in all.iter().filter(|definition| !definition.is_stored) {
         if is_application(definition) && !definition.omits_namespace {
-            named.entry(files[definition.file].folder().to_vec()).or_default().insert(&definition.id.key.0);
+            namespaces_by_folder
+                .entry(files[definition.file].folder().to_vec())
+                .or_default()
+                .insert(&definition.id.key.0);
         } else if matches!(definition.id.kind.as_str(), "Application" | "Kustomization")
             && let Some(spec) = definition.value().get("spec")
             && let Some(namespace) =
@@ -57,7 +60,7 @@ pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, 
             }
         }
     }
-    let omitting: HashSet<usize> = all
+    let files_without_namespace: HashSet<usize> = all
         .iter()
         .filter(|definition| definition.omits_namespace && !definition.is_stored)
         .map(|definition| definition.file)
@@ -68,9 +71,13 @@ pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, 
         let mut parts = (1..file.path.len()).rev().flat_map(|end| (0..end).map(move |start| start..end));
         let destination = parts.find_map(|part| destinations.get_key_value(&file.path[part]));
         applied.extend(destination.map(|(folder, _)| folder.clone()));
-        let mut only = named.get(file.folder()).filter(|named| named.len() == 1).into_iter().flatten();
+        let mut only = namespaces_by_folder
+            .get(file.folder())
+            .filter(|in_folder| in_folder.len() == 1)
+            .into_iter()
+            .flatten();
         let guess = only.find(|name| !matches!(**name, "default" | "kube-system"));
-        if !is_chosen && omitting.contains(&position) {
+        if !is_chosen && files_without_namespace.contains(&position) {
             let certain = destination.map(|(_, namespace)| (namespace.clone(), false));
             file.namespace = certain.or_else(|| Some(((*guess?).to_owned(), true)));
         }
