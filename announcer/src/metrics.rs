@@ -63,7 +63,7 @@ impl AnnouncerMetrics {
         );
         new.count_forwarded(0, 0);
         for state in ["announced", "standby", "conflict", "unannounced"] {
-            new.count(state, 0);
+            new.add_to_state_gauge(state, 0);
         }
         new
     }
@@ -82,7 +82,7 @@ impl AnnouncerMetrics {
                 Some(ElectionResult::Conflict(_)) => ("conflict", &[][..]),
                 Some(_) => ("unannounced", &[][..]),
             };
-            self.count(state, change);
+            self.add_to_state_gauge(state, change);
             for interface in interfaces {
                 // An interface name may contain quotes, and label values are not escaped.
                 let interface = interface.replace(['"', '\\'], "_");
@@ -111,7 +111,7 @@ impl AnnouncerMetrics {
         }
     }
 
-    fn count(&self, state: &str, change: i64) {
+    fn add_to_state_gauge(&self, state: &str, change: i64) {
         self.addresses.get_or_create(&vec![("state", state.to_owned())]).inc_by(change);
     }
 }

@@ -75,7 +75,7 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     let (inputs, input_receiver) = mpsc::unbounded_channel();
     let (report_sender, reports) = mpsc::unbounded_channel();
     let identity = (cluster_id, NodeId::of(&settings.node_name));
-    let packets = node::start(
+    let packet_thread = node::start(
         identity,
         settings.timers,
         settings.metrics.clone(),
@@ -99,7 +99,7 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
         ignore_exclude_label: settings.ignore_exclude_label,
     };
     let cluster = Cluster::add_to(&mut runtime, scope, settings.metrics);
-    // A send error can be ignored: if the thread has exited, `packets` returns the cause.
+    // A send error can be ignored: if the thread has exited, `packet_thread` returns the cause.
     let send = |input| _ = inputs.send(input);
     let proxy = settings.proxy_healthz.map(|address| {
         send(Input::Proxy(ProxyState::Unknown));
@@ -121,8 +121,8 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
             () = cluster.exchange(&inputs, reports, metrics.watches().health().clone(), starting) => Ok(()),
         }
     };
-    let packets = async {
-        packets.await?;
+    let packet_thread = async {
+        packet_thread.await?;
         if has_started.is_cancelled() {
             // `follow_cluster` returns when it has written the last conditions.
             std::future::pending::<()>().await;
@@ -136,7 +136,7 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     };
     tokio::select! {
         biased;
-        result = packets => result,
+        result = packet_thread => result,
         result = node::follow_interfaces(&inputs) => result.map_err(Error::Interfaces),
         result = follow_cluster => Ok(result?),
         () = follow_proxy => Ok(()),

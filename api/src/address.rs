@@ -138,22 +138,22 @@ pub fn validate_endpoint_ip(path: &Path, text: &str) -> FieldErrors {
         IpAddr::V4(_) => ip,
     };
     let mut errors = FieldErrors::new();
-    let mut refuse = |fault: String| errors.push(invalid(path, text, fault));
+    let mut reject = |fault: String| errors.push(invalid(path, text, fault));
     if ip.is_unspecified() {
-        refuse(format!("may not be unspecified ({text})"));
+        reject(format!("may not be unspecified ({text})"));
     }
     if ip.is_loopback() {
-        refuse("may not be in the loopback range (127.0.0.0/8, ::1/128)".to_owned());
+        reject("may not be in the loopback range (127.0.0.0/8, ::1/128)".to_owned());
     }
     let (link_local, link_local_multicast) = match ip {
         IpAddr::V4(v4) => (v4.is_link_local(), v4.octets().starts_with(&[224, 0, 0])),
         IpAddr::V6(v6) => (v6.is_unicast_link_local(), v6.segments()[0] & 0xff0f == 0xff02),
     };
     if link_local {
-        refuse("may not be in the link-local range (169.254.0.0/16, fe80::/10)".to_owned());
+        reject("may not be in the link-local range (169.254.0.0/16, fe80::/10)".to_owned());
     }
     if link_local_multicast {
-        refuse("may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)".to_owned());
+        reject("may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)".to_owned());
     }
     errors
 }
@@ -172,12 +172,12 @@ impl Cidr {
     pub fn parse_lenient(text: &str) -> Option<Self> {
         let (ip, prefix) = text.split_once('/')?;
         let ip = parse_lenient(ip)?;
-        let width: u32 = if ip.is_ipv4() { 32 } else { 128 };
+        let address_bits: u32 = if ip.is_ipv4() { 32 } else { 128 };
         if prefix.is_empty() || prefix.len() > 8 || !prefix.bytes().all(|b| b.is_ascii_digit()) {
             return None;
         }
         let prefix: u32 = prefix.parse().ok()?;
-        if prefix > width {
+        if prefix > address_bits {
             return None;
         }
         Some(Self { ip, prefix: u8::try_from(prefix).ok()? })
@@ -197,7 +197,7 @@ impl Cidr {
         }
     }
 
-    fn width(&self) -> u8 {
+    fn address_bits(&self) -> u8 {
         if self.ip.is_ipv4() { 32 } else { 128 }
     }
 }
@@ -223,9 +223,9 @@ pub fn cidr_faults(text: &str, canonical_form: bool) -> Vec<String> {
     if cidr.network() != cidr.ip {
         return vec!["must not have bits set beyond the prefix length".to_owned()];
     }
-    let form = format!("{}/{}", canonical(cidr.ip), cidr.prefix);
-    if canonical_form && form != text {
-        return vec![format!("must be in canonical form ({})", go_quote(&form))];
+    let canonical_text = format!("{}/{}", canonical(cidr.ip), cidr.prefix);
+    if canonical_form && canonical_text != text {
+        return vec![format!("must be in canonical form ({})", go_quote(&canonical_text))];
     }
     Vec::new()
 }
@@ -265,7 +265,7 @@ pub fn cidr_warnings(path: &Path, text: &str) -> Vec<String> {
     let network = format!("{}/{}", canonical(cidr.network()), cidr.prefix);
     let mut warnings = Vec::new();
     if cidr.network() != cidr.ip {
-        let single = format!("{}/{}", canonical(cidr.ip), cidr.width());
+        let single = format!("{}/{}", canonical(cidr.ip), cidr.address_bits());
         warnings.push(format!(
             "{path}: CIDR value {} is ambiguous in this context (should be {} or {}?)",
             go_quote(text),
@@ -304,7 +304,7 @@ mod tests {
     #[case("010.0.0.1", &["must not have leading 0s"])]
     #[case("::ffff:1.2.3.4", &["must not be an IPv4-mapped IPv6 address"])]
     #[case("::ffff:1.2.3.04", &["must not have leading 0s"])]
-    fn addresses(#[case] text: &str, #[case] faults: &[&str]) {
+    fn ip_validation_rejects_malformed_and_ambiguous_addresses(#[case] text: &str, #[case] faults: &[&str]) {
         assert_eq!(ip_faults(text), faults);
     }
 
@@ -312,7 +312,7 @@ mod tests {
     #[case("2001:db8:0::1", &["must be in canonical form (\"2001:db8::1\")"])]
     #[case("2001:db8::1", &[])]
     #[case("10.1.2.3", &[])]
-    fn canonical_addresses(#[case] text: &str, #[case] faults: &[&str]) {
+    fn canonical_ip_validation_rejects_other_spellings(#[case] text: &str, #[case] faults: &[&str]) {
         assert_eq!(canonical_ip_faults(text), faults);
     }
 
@@ -329,7 +329,7 @@ mod tests {
     #[case("::ffff:10.0.0.1/104", &["must not have an IPv4-mapped IPv6 address"])]
     #[case("010.0.0.1/8", &["must not have leading 0s in IP or prefix length"])]
     #[case("FD00::1/64", &["must not have bits set beyond the prefix length"])]
-    fn cidrs(#[case] text: &str, #[case] faults: &[&str]) {
+    fn cidr_validation_reports_the_first_error(#[case] text: &str, #[case] faults: &[&str]) {
         assert_eq!(cidr_faults(text, true), faults);
     }
 
@@ -340,7 +340,7 @@ mod tests {
     #[case("224.0.0.9", "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)")]
     #[case("ff02::1", "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)")]
     #[case("febf::1", "may not be in the link-local range (169.254.0.0/16, fe80::/10)")]
-    fn special_addresses(#[case] text: &str, #[case] fault: &str) {
+    fn endpoint_ip_validation_rejects_special_addresses(#[case] text: &str, #[case] fault: &str) {
         let errors = validate_endpoint_ip(&Path::root("ip"), text);
         assert_eq!(errors.len(), 1);
         assert_eq!(errors[0].detail, fault);

@@ -183,14 +183,14 @@ mod tests {
 
     #[test]
     fn update_also_validates_the_metadata_as_a_create() {
-        let of = |labels: Value| -> Endpoints {
+        let with_labels = |labels: Value| -> Endpoints {
             serde_json::from_value(json!({"metadata": {
                 "name": "a", "namespace": "default", "resourceVersion": "1", "labels": labels,
             }}))
             .unwrap()
         };
-        assert_eq!(validate_create(&of(json!({"k": "-"}))).len(), 1);
-        let found = validate_update(&of(json!({"k": "-"})), &of(json!({})));
+        assert_eq!(validate_create(&with_labels(json!({"k": "-"}))).len(), 1);
+        let found = validate_update(&with_labels(json!({"k": "-"})), &with_labels(json!({})));
         assert_eq!(found.len(), 4, "{found:?}");
     }
 

@@ -81,13 +81,13 @@ fn drop_topology(slice: &mut EndpointSlice, old: Option<&EndpointSlice>) {
 
 /// Validates a slice that is being created.
 pub fn validate_create(slice: &EndpointSlice) -> FieldErrors {
-    let mut errors = validate_head(slice);
+    let mut errors = validate_except_endpoints(slice);
     errors.extend(validate_endpoints(slice, &Path::root("endpoints")));
     errors
 }
 
 /// Validates everything except the endpoints.
-fn validate_head(slice: &EndpointSlice) -> FieldErrors {
+fn validate_except_endpoints(slice: &EndpointSlice) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&slice.metadata, Naming::SUBDOMAIN);
     match slice.address_type.as_str() {
         "" => errors.push(required("addressType", "")),
@@ -101,7 +101,7 @@ fn validate_head(slice: &EndpointSlice) -> FieldErrors {
 /// Validates an update. The address type is immutable, and unchanged endpoints are not validated again.
 pub fn validate_update(new: &EndpointSlice, old: &EndpointSlice) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update_common(&new.metadata, &old.metadata);
-    errors.extend(validate_head(new));
+    errors.extend(validate_except_endpoints(new));
     if new.endpoints != old.endpoints {
         errors.extend(validate_endpoints(new, &Path::root("endpoints")));
     }
@@ -311,7 +311,11 @@ mod tests {
     ])]
     #[case("IPv6", "2001:db8::1", &[])]
     #[case("FQDN", "a.b", &[])]
-    fn addresses(#[case] kind: &str, #[case] address: &str, #[case] expected: &[&str]) {
+    fn create_validates_addresses_by_address_type(
+        #[case] kind: &str,
+        #[case] address: &str,
+        #[case] expected: &[&str],
+    ) {
         let slice = slice(json!({"addressType": kind, "endpoints": [{"addresses": [address]}]}));
         assert_eq!(messages(&validate_create(&slice)), expected);
     }
@@ -381,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn old_topology_moves_to_the_node_name_only_if_it_was_there() {
+    fn the_topology_hostname_becomes_the_node_name_only_if_the_stored_slice_had_it() {
         let topology = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.0.0.1"], "deprecatedTopology": {HOSTNAME_LABEL: "n1"}}]});
         let old = slice(topology.clone());
         let mut new = slice(topology.clone());

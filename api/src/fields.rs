@@ -218,7 +218,7 @@ mod tests {
     #[case("spec.type!=,metadata.name=a", false)]
     #[case("=", true)]
     #[case("metadata.name=a,,=,!=", true)]
-    fn matching(#[case] text: &str, #[case] expected: bool) {
+    fn a_selector_matches_if_all_terms_hold(#[case] text: &str, #[case] expected: bool) {
         let selector = Selector::parse(text).unwrap();
         let read = |field: &str| Cow::Borrowed(if field == "metadata.name" { "a" } else { "" });
         assert_eq!(selector.matches(read), expected);
@@ -229,7 +229,7 @@ mod tests {
     #[case("a=b,c", "invalid selector: 'a=b,c'; can't understand 'c'")]
     #[case("a=\\x", "invalid field selector: invalid escape sequence: \\x")]
     #[case("a=b=c", "invalid field selector: unescaped character in value: 61")]
-    fn messages(#[case] text: &str, #[case] expected: &str) {
+    fn parse_errors_have_upstream_messages(#[case] text: &str, #[case] expected: &str) {
         assert_eq!(Selector::parse(text).unwrap_err().to_string(), expected);
     }
 
@@ -248,7 +248,11 @@ mod tests {
         Some("\"data\" is not a known field selector: only \"metadata.name\", \"metadata.namespace\"")
     )]
     #[case("Pod", "spec.host=n", None)]
-    fn fields_of_kinds(#[case] kind: &str, #[case] text: &str, #[case] expected: Option<&str>) {
+    fn check_rejects_fields_that_the_kind_does_not_support(
+        #[case] kind: &str,
+        #[case] text: &str,
+        #[case] expected: Option<&str>,
+    ) {
         let mut selector = Selector::parse(text).unwrap();
         let found = selector.check(kind).err().map(|e| e.to_string());
         assert_eq!(found.as_deref(), expected);

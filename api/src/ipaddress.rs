@@ -171,7 +171,7 @@ mod tests {
     #[rstest]
     #[case(json!({"resource": "services", "name": "a"}), &[])]
     #[case(json!({"resource": "a/b", "name": "..", "group": "A", "namespace": "x%"}), &["group", "resource", "name", "namespace"])]
-    fn parents(#[case] parent: Value, #[case] fields: &[&str]) {
+    fn create_validates_every_field_of_the_parent(#[case] parent: Value, #[case] fields: &[&str]) {
         let address: Address = serde_json::from_value(json!({
             "metadata": {"name": "192.0.2.1"}, "spec": {"parentRef": parent},
         }))

@@ -22,7 +22,7 @@ fn too_long_bytes(length: usize) -> String {
     format!("must be no more than {length} bytes")
 }
 
-fn mismatch(explanation: &str, format: &str, examples: &[&str]) -> String {
+fn regex_mismatch_message(explanation: &str, format: &str, examples: &[&str]) -> String {
     if examples.is_empty() {
         return format!("{explanation} (regex used for validation is '{format}')");
     }
@@ -68,7 +68,7 @@ pub fn dns_label(name: &str) -> Vec<String> {
         if is_subdomain(name) {
             faults.push("must not contain dots".to_owned());
         } else {
-            faults.push(mismatch(
+            faults.push(regex_mismatch_message(
                 "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character",
                 LABEL_FORMAT,
                 &["my-name", "123-abc"],
@@ -89,7 +89,7 @@ fn subdomain(name: &str, length_fault: String) -> Vec<String> {
         faults.push(length_fault);
     }
     if !is_subdomain(name) {
-        faults.push(mismatch(
+        faults.push(regex_mismatch_message(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character",
             SUBDOMAIN_FORMAT,
             &["example.com"],
@@ -149,7 +149,7 @@ pub fn qualified_name(name: &str) -> Vec<String> {
         _ => {
             return vec![format!(
                 "a valid label key {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
-                mismatch(QUALIFIED_MESSAGE, QUALIFIED_FORMAT, &examples)
+                regex_mismatch_message(QUALIFIED_MESSAGE, QUALIFIED_FORMAT, &examples)
             )];
         }
     };
@@ -159,7 +159,10 @@ pub fn qualified_name(name: &str) -> Vec<String> {
         faults.push(format!("name part {}", too_long_bytes(63)));
     }
     if !is_qualified_part(part) {
-        faults.push(format!("name part {}", mismatch(QUALIFIED_MESSAGE, QUALIFIED_FORMAT, &examples)));
+        faults.push(format!(
+            "name part {}",
+            regex_mismatch_message(QUALIFIED_MESSAGE, QUALIFIED_FORMAT, &examples)
+        ));
     }
     faults
 }
@@ -171,7 +174,7 @@ pub fn label_value(value: &str) -> Vec<String> {
         faults.push(too_long_bytes(63));
     }
     if !value.is_empty() && !is_qualified_part(value) {
-        faults.push(mismatch(
+        faults.push(regex_mismatch_message(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character",
             LABEL_VALUE_FORMAT,
             &["MyValue", "my_value", "12345"],
@@ -216,10 +219,10 @@ pub fn config_map_key(key: &str) -> Vec<String> {
     if key.len() > 253 {
         faults.push(too_long(253));
     }
-    let shape =
+    let has_valid_characters =
         !key.is_empty() && key.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
-    if !shape {
-        faults.push(mismatch(
+    if !has_valid_characters {
+        faults.push(regex_mismatch_message(
             "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
             CONFIG_MAP_KEY_FORMAT,
             &["key.name", "KEY_NAME", "key-name"],
@@ -240,11 +243,11 @@ pub fn config_map_key(key: &str) -> Vec<String> {
 /// generated suffix will follow it.
 pub fn without_trailing_dash(prefix: &str) -> String {
     if prefix.len() > 1 && prefix.ends_with('-') {
-        let mut cut: String = prefix.chars().collect();
-        cut.pop();
-        cut.pop();
-        cut.push('a');
-        cut
+        let mut masked_prefix: String = prefix.chars().collect();
+        masked_prefix.pop();
+        masked_prefix.pop();
+        masked_prefix.push('a');
+        masked_prefix
     } else {
         prefix.to_owned()
     }
@@ -264,7 +267,7 @@ mod tests {
     #[case("a-", false)]
     #[case("A", false)]
     #[case("a.b", false)]
-    fn labels(#[case] name: &str, #[case] good: bool) {
+    fn dns_label_accepts_only_rfc_1123_labels(#[case] name: &str, #[case] good: bool) {
         assert_eq!(dns_label(name).is_empty(), good, "{:?}", dns_label(name));
     }
 
@@ -283,7 +286,7 @@ mod tests {
     #[case("A_/b", 1)]
     #[case("a/b/c", 1)]
     #[case("", 2)]
-    fn qualified_names(#[case] name: &str, #[case] faults: usize) {
+    fn qualified_name_reports_each_violation(#[case] name: &str, #[case] faults: usize) {
         assert_eq!(qualified_name(name).len(), faults, "{:?}", qualified_name(name));
     }
 
@@ -293,7 +296,7 @@ mod tests {
     #[case("a--b", 1)]
     #[case("", 2)]
     #[case("-", 2)]
-    fn port_names(#[case] name: &str, #[case] faults: usize) {
+    fn port_name_reports_each_violation(#[case] name: &str, #[case] faults: usize) {
         assert_eq!(port_name(name).len(), faults, "{:?}", port_name(name));
     }
 
@@ -310,7 +313,7 @@ mod tests {
     #[case("a.b.", None)]
     #[case("foo.", Some("foo"))]
     #[case("*.b", Some("*.b"))]
-    fn domains(#[case] name: &str, #[case] rejected: Option<&str>) {
+    fn fully_qualified_domain_returns_the_invalid_part(#[case] name: &str, #[case] rejected: Option<&str>) {
         let part = fully_qualified_domain(name).map(|(part, _)| part);
         assert_eq!(part.as_deref(), rejected);
     }
@@ -328,7 +331,7 @@ mod tests {
     #[case("..a", 1)]
     #[case(".", 1)]
     #[case("a b", 1)]
-    fn config_keys(#[case] key: &str, #[case] faults: usize) {
+    fn config_map_key_rejects_invalid_keys(#[case] key: &str, #[case] faults: usize) {
         assert_eq!(config_map_key(key).len(), faults);
     }
 }

@@ -21,25 +21,25 @@ pub trait Normalize {
     fn normalize(&mut self);
 }
 
-fn text(field: &mut Option<String>) {
+fn drop_empty_string(field: &mut Option<String>) {
     if field.as_ref().is_some_and(String::is_empty) {
         *field = None;
     }
 }
 
-fn list<T>(field: &mut Option<Vec<T>>) {
+fn drop_empty_list<T>(field: &mut Option<Vec<T>>) {
     if field.as_ref().is_some_and(Vec::is_empty) {
         *field = None;
     }
 }
 
-fn map(field: &mut Option<BTreeMap<String, String>>) {
+fn drop_empty_map(field: &mut Option<BTreeMap<String, String>>) {
     if field.as_ref().is_some_and(BTreeMap::is_empty) {
         *field = None;
     }
 }
 
-fn zero<T: Default + PartialEq>(field: &mut Option<T>) {
+fn drop_zero<T: Default + PartialEq>(field: &mut Option<T>) {
     if field.as_ref() == Some(&T::default()) {
         *field = None;
     }
@@ -55,14 +55,14 @@ impl Normalize for ObjectMeta {
             &mut self.uid,
             &mut self.resource_version,
         ] {
-            text(field);
+            drop_empty_string(field);
         }
-        zero(&mut self.generation);
-        map(&mut self.labels);
-        map(&mut self.annotations);
-        list(&mut self.owner_references);
-        list(&mut self.finalizers);
-        list(&mut self.managed_fields);
+        drop_zero(&mut self.generation);
+        drop_empty_map(&mut self.labels);
+        drop_empty_map(&mut self.annotations);
+        drop_empty_list(&mut self.owner_references);
+        drop_empty_list(&mut self.finalizers);
+        drop_empty_list(&mut self.managed_fields);
         for entry in self.managed_fields.iter_mut().flatten() {
             for field in [
                 &mut entry.manager,
@@ -71,7 +71,7 @@ impl Normalize for ObjectMeta {
                 &mut entry.fields_type,
                 &mut entry.subresource,
             ] {
-                text(field);
+                drop_empty_string(field);
             }
         }
     }
@@ -97,7 +97,7 @@ impl Normalize for ServiceSpec {
             &mut self.external_name,
             &mut self.external_traffic_policy,
         ] {
-            text(field);
+            drop_empty_string(field);
         }
         for field in [
             &mut self.cluster_ips,
@@ -105,37 +105,37 @@ impl Normalize for ServiceSpec {
             &mut self.ip_families,
             &mut self.load_balancer_source_ranges,
         ] {
-            list(field);
+            drop_empty_list(field);
         }
-        list(&mut self.ports);
-        map(&mut self.selector);
-        zero(&mut self.health_check_node_port);
-        zero(&mut self.publish_not_ready_addresses);
+        drop_empty_list(&mut self.ports);
+        drop_empty_map(&mut self.selector);
+        drop_zero(&mut self.health_check_node_port);
+        drop_zero(&mut self.publish_not_ready_addresses);
         for port in self.ports.iter_mut().flatten() {
-            text(&mut port.name);
-            text(&mut port.protocol);
-            zero(&mut port.node_port);
+            drop_empty_string(&mut port.name);
+            drop_empty_string(&mut port.protocol);
+            drop_zero(&mut port.node_port);
         }
     }
 }
 
 impl Normalize for ServiceStatus {
     fn normalize(&mut self) {
-        list(&mut self.conditions);
+        drop_empty_list(&mut self.conditions);
         self.load_balancer.get_or_insert_default().normalize();
         for condition in self.conditions.iter_mut().flatten() {
-            zero(&mut condition.observed_generation);
+            drop_zero(&mut condition.observed_generation);
         }
     }
 }
 
 impl Normalize for LoadBalancerStatus {
     fn normalize(&mut self) {
-        list(&mut self.ingress);
+        drop_empty_list(&mut self.ingress);
         for entry in self.ingress.iter_mut().flatten() {
-            text(&mut entry.ip);
-            text(&mut entry.hostname);
-            list(&mut entry.ports);
+            drop_empty_string(&mut entry.ip);
+            drop_empty_string(&mut entry.hostname);
+            drop_empty_list(&mut entry.ports);
         }
     }
 }
@@ -151,14 +151,14 @@ impl Normalize for ObjectReference {
             &mut self.resource_version,
             &mut self.field_path,
         ] {
-            text(field);
+            drop_empty_string(field);
         }
     }
 }
 
 impl Normalize for EndpointAddress {
     fn normalize(&mut self) {
-        text(&mut self.hostname);
+        drop_empty_string(&mut self.hostname);
         if let Some(target) = &mut self.target_ref {
             target.normalize();
         }
@@ -168,18 +168,18 @@ impl Normalize for EndpointAddress {
 impl Normalize for Endpoints {
     fn normalize(&mut self) {
         self.metadata.normalize();
-        list(&mut self.subsets);
+        drop_empty_list(&mut self.subsets);
         for subset in self.subsets.iter_mut().flatten() {
-            list(&mut subset.addresses);
-            list(&mut subset.not_ready_addresses);
-            list(&mut subset.ports);
+            drop_empty_list(&mut subset.addresses);
+            drop_empty_list(&mut subset.not_ready_addresses);
+            drop_empty_list(&mut subset.ports);
             let addresses = subset.addresses.iter_mut().flatten();
             for address in addresses.chain(subset.not_ready_addresses.iter_mut().flatten()) {
                 address.normalize();
             }
             for port in subset.ports.iter_mut().flatten() {
-                text(&mut port.name);
-                text(&mut port.protocol);
+                drop_empty_string(&mut port.name);
+                drop_empty_string(&mut port.protocol);
             }
         }
     }
@@ -189,9 +189,9 @@ impl Normalize for EndpointSlice {
     fn normalize(&mut self) {
         self.metadata.normalize();
         k8s_openapi::k8s_if_ge_1_36! {
-            list(&mut self.endpoints);
+            drop_empty_list(&mut self.endpoints);
         }
-        list(&mut self.ports);
+        drop_empty_list(&mut self.ports);
         for endpoint in self.endpoints.items_mut() {
             endpoint.normalize();
         }
@@ -201,10 +201,10 @@ impl Normalize for EndpointSlice {
 impl Normalize for Endpoint {
     fn normalize(&mut self) {
         self.conditions.get_or_insert_default();
-        map(&mut self.deprecated_topology);
+        drop_empty_map(&mut self.deprecated_topology);
         if let Some(hints) = &mut self.hints {
-            list(&mut hints.for_zones);
-            list(&mut hints.for_nodes);
+            drop_empty_list(&mut hints.for_zones);
+            drop_empty_list(&mut hints.for_nodes);
         }
         if let Some(target) = &mut self.target_ref {
             target.normalize();
@@ -217,14 +217,14 @@ impl Normalize for ServiceCIDR {
         self.metadata.normalize();
         self.spec.get_or_insert_default();
         let status = self.status.get_or_insert_default();
-        list(&mut status.conditions);
+        drop_empty_list(&mut status.conditions);
         for condition in status.conditions.iter_mut().flatten() {
-            zero(&mut condition.observed_generation);
+            drop_zero(&mut condition.observed_generation);
         }
     }
 }
 
-fn entry<'a>(map: &'a mut Map<String, Value>, key: &str, default: Value) -> &'a mut Value {
+fn ensure_field<'a>(map: &'a mut Map<String, Value>, key: &str, default: Value) -> &'a mut Value {
     let slot = map.entry(key).or_insert(Value::Null);
     if slot.is_null() {
         *slot = default;
@@ -232,8 +232,8 @@ fn entry<'a>(map: &'a mut Map<String, Value>, key: &str, default: Value) -> &'a 
     slot
 }
 
-fn object<'a>(map: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut Map<String, Value>> {
-    entry(map, key, json!({})).as_object_mut()
+fn ensure_object<'a>(map: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut Map<String, Value>> {
+    ensure_field(map, key, json!({})).as_object_mut()
 }
 
 /// Adds the fields of `kind` that Go's encoder writes even if they are empty: structs that are not pointers
@@ -244,21 +244,21 @@ pub fn complete(kind: &str, value: &mut Value) {
     let Some(map) = value.as_object_mut() else {
         return;
     };
-    object(map, "metadata");
+    ensure_object(map, "metadata");
     match kind {
         "Service" => {
-            object(map, "spec");
-            if let Some(status) = object(map, "status") {
-                object(status, "loadBalancer");
+            ensure_object(map, "spec");
+            if let Some(status) = ensure_object(map, "status") {
+                ensure_object(status, "loadBalancer");
             }
         }
         "EndpointSlice" => complete_slice(map),
         "ServiceCIDR" | "Namespace" => {
-            object(map, "spec");
-            object(map, "status");
+            ensure_object(map, "spec");
+            ensure_object(map, "status");
         }
         "IPAddress" | "Lease" => {
-            object(map, "spec");
+            ensure_object(map, "spec");
         }
         "Event" => complete_event(map),
         "Node" => complete_node(map),
@@ -268,39 +268,39 @@ pub fn complete(kind: &str, value: &mut Value) {
 }
 
 fn complete_slice(map: &mut Map<String, Value>) {
-    let endpoints = entry(map, "endpoints", Value::Null);
+    let endpoints = ensure_field(map, "endpoints", Value::Null);
     for endpoint in endpoints.as_array_mut().into_iter().flatten() {
         if let Some(endpoint) = endpoint.as_object_mut() {
-            entry(endpoint, "addresses", Value::Null);
-            object(endpoint, "conditions");
+            ensure_field(endpoint, "addresses", Value::Null);
+            ensure_object(endpoint, "conditions");
         }
     }
-    entry(map, "ports", Value::Null);
-    entry(map, "addressType", json!(""));
+    ensure_field(map, "ports", Value::Null);
+    ensure_field(map, "addressType", json!(""));
 }
 
 fn complete_event(map: &mut Map<String, Value>) {
-    object(map, "involvedObject");
-    object(map, "source");
-    entry(map, "firstTimestamp", Value::Null);
-    entry(map, "lastTimestamp", Value::Null);
-    entry(map, "eventTime", Value::Null);
-    entry(map, "reportingComponent", json!(""));
-    entry(map, "reportingInstance", json!(""));
+    ensure_object(map, "involvedObject");
+    ensure_object(map, "source");
+    ensure_field(map, "firstTimestamp", Value::Null);
+    ensure_field(map, "lastTimestamp", Value::Null);
+    ensure_field(map, "eventTime", Value::Null);
+    ensure_field(map, "reportingComponent", json!(""));
+    ensure_field(map, "reportingInstance", json!(""));
 }
 
 fn complete_node(map: &mut Map<String, Value>) {
-    object(map, "spec");
-    let Some(status) = object(map, "status") else {
+    ensure_object(map, "spec");
+    let Some(status) = ensure_object(map, "status") else {
         return;
     };
-    if let Some(endpoints) = object(status, "daemonEndpoints") {
-        let kubelet = object(endpoints, "kubeletEndpoint");
+    if let Some(endpoints) = ensure_object(status, "daemonEndpoints") {
+        let kubelet = ensure_object(endpoints, "kubeletEndpoint");
         if let Some(kubelet) = kubelet {
-            entry(kubelet, "Port", json!(0));
+            ensure_field(kubelet, "Port", json!(0));
         }
     }
-    if let Some(info) = object(status, "nodeInfo") {
+    if let Some(info) = ensure_object(status, "nodeInfo") {
         for field in [
             "machineID",
             "systemUUID",
@@ -313,24 +313,24 @@ fn complete_node(map: &mut Map<String, Value>) {
             "operatingSystem",
             "architecture",
         ] {
-            entry(info, field, json!(""));
+            ensure_field(info, field, json!(""));
         }
     }
 }
 
 fn complete_pod(map: &mut Map<String, Value>) {
-    if let Some(spec) = object(map, "spec") {
+    if let Some(spec) = ensure_object(map, "spec") {
         for list in ["containers", "initContainers"] {
             let containers = spec.get_mut(list).and_then(Value::as_array_mut);
             for container in containers.into_iter().flatten() {
                 if let Some(container) = container.as_object_mut() {
-                    object(container, "resources");
+                    ensure_object(container, "resources");
                 }
             }
         }
-        entry(spec, "containers", Value::Null);
+        ensure_field(spec, "containers", Value::Null);
     }
-    object(map, "status");
+    ensure_object(map, "status");
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ mod tests {
     #[case(&["10.0.0.1/8", "10.1.0.0/16"], &["spec.cidrs[0]", "spec.cidrs"])]
     #[case(&["10.0.0.0/8", "fd00::/112"], &[])]
     #[case(&[], &["spec.cidrs"])]
-    fn creates(#[case] list: &[&str], #[case] fields: &[&str]) {
+    fn create_requires_valid_cidrs_of_different_families(#[case] list: &[&str], #[case] fields: &[&str]) {
         let found: Vec<_> = validate_create(&cidr(list)).into_iter().map(|error| error.field).collect();
         assert_eq!(found, fields);
     }
@@ -150,7 +150,11 @@ mod tests {
     #[case(&["10.0.0.0/8"], &["11.0.0.0/8", "fd00::/112"], 1)]
     #[case(&["10.0.0.0/8"], &["11.0.0.0/8", "12.0.0.0/8"], 2)]
     #[case(&["10.0.0.0/8"], &["11.0.0.1/8", "fd00::1/112"], 3)]
-    fn updates(#[case] old: &[&str], #[case] new: &[&str], #[case] count: usize) {
+    fn update_allows_only_adding_a_cidr_of_the_other_family(
+        #[case] old: &[&str],
+        #[case] new: &[&str],
+        #[case] count: usize,
+    ) {
         let errors = validate_update(&cidr(new), &cidr(old));
         assert_eq!(errors.len(), count, "{errors:?}");
     }

@@ -28,7 +28,7 @@ const MAX_WRITES: u8 = 4;
 /// address writes last.
 const MAX_DOUBTFUL_WRITES: u8 = 2;
 /// After this long, a write no longer counts against `MAX_WRITES` and `MAX_DOUBTFUL_WRITES`.
-const FORGET_WRITES: Duration = Duration::from_mins(1);
+const WRITE_COUNT_EXPIRY: Duration = Duration::from_mins(1);
 
 pub(super) struct ConditionWriter {
     pub(super) state: Arc<Mutex<State>>,
@@ -69,7 +69,7 @@ impl Reconciler<ObjectName> for ConditionWriter {
 
 /// Returns how many times in a row this process has recently written this condition.
 fn recent_writes(state: &State, name: &ObjectName, verdict: &Verdict) -> u8 {
-    let last = state.written.get(name).filter(|last| last.time.elapsed() < FORGET_WRITES);
+    let last = state.written.get(name).filter(|last| last.time.elapsed() < WRITE_COUNT_EXPIRY);
     last.filter(|last| last.verdict.message == verdict.message).map_or(0, |last| last.count)
 }
 
@@ -129,8 +129,8 @@ impl ConditionWriter {
         };
         // A condition with the status `True` covers all addresses and needs no annotation. The exported manifest of a working Service
         // therefore has no annotation that could become outdated.
-        let record = state.announced_record(service).filter(|_| condition["status"] == "False");
-        let annotations = json!({ANNOUNCED_RECORD: record});
+        let announced_addresses = state.announced_record(service).filter(|_| condition["status"] == "False");
+        let annotations = json!({ANNOUNCED_RECORD: announced_addresses});
         let patch = json!({"metadata": {"annotations": annotations}, "status": {"conditions": [condition]}});
         Some((Service { metadata, ..Service::default() }, patch, verdict))
     }

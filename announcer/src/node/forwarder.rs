@@ -20,7 +20,7 @@ use tokio::sync::mpsc::WeakUnboundedSender;
 use super::messages::Input;
 use crate::metrics::AnnouncerMetrics;
 use crate::plan::model::{Families, Forward, LinkId, NodeId};
-use crate::wire::nftables::{ARRIVED, DIVERTED, RECEIVED, SENT, Table, packets};
+use crate::wire::nftables::{ARRIVED, DIVERTED, RECEIVED, SENT, Table, packet_count};
 
 /// A transaction must be sent to the kernel in one message. This size is enough for 30,000 rules.
 const SEND_BUFFER: usize = 16 << 20;
@@ -66,8 +66,8 @@ pub(super) fn start(
         // The channel is closed only while the announcer shuts down.
         let notify = |input| _ = inputs.upgrade().map(|inputs| inputs.send(input));
         let name = format!("service-announcer-{instance:08x}");
-        let mut ipv4 = Writer::open(&name, Ipv4Addr::UNSPECIFIED.into());
-        let mut ipv6 = Writer::open(&name, Ipv6Addr::UNSPECIFIED.into());
+        let mut ipv4 = TableWriter::open(&name, Ipv4Addr::UNSPECIFIED.into());
+        let mut ipv6 = TableWriter::open(&name, Ipv6Addr::UNSPECIFIED.into());
         let mut families = Families { ipv4: ipv4.is_ok(), ipv6: ipv6.is_ok() };
         notify(Input::CanForward(families));
         // An administrator may have withheld the capability on purpose, so this is not a warning.
@@ -87,15 +87,15 @@ pub(super) fn start(
         }
         let mut forwards = Vec::new();
         loop {
-            let first = match requests.recv_timeout(POLL_INTERVAL) {
+            let first_request = match requests.recv_timeout(POLL_INTERVAL) {
                 Err(RecvTimeoutError::Disconnected) => return,
                 result => result.ok(),
             };
-            let mut is_new = false;
+            let mut has_new_rules = false;
             let mut lost = Families::default();
-            for request in first.into_iter().chain(requests.try_iter()) {
+            for request in first_request.into_iter().chain(requests.try_iter()) {
                 match request {
-                    Request::Install(rules) => (forwards, is_new) = (rules, true),
+                    Request::Install(rules) => (forwards, has_new_rules) = (rules, true),
                     Request::Suspend(families) => lost = families,
                 }
             }
@@ -106,11 +106,11 @@ pub(super) fn start(
             if std::mem::replace(&mut families, working) != working {
                 notify(Input::CanForward(working));
             }
-            if is_new {
+            if has_new_rules {
                 notify(Input::Installed(forwards.clone()));
             }
-            if is_new || !forwards.is_empty() {
-                let families_where = |test: fn(&Writer) -> bool| Families {
+            if has_new_rules || !forwards.is_empty() {
+                let families_where = |test: fn(&TableWriter) -> bool| Families {
                     ipv4: ipv4.as_ref().is_ok_and(test),
                     ipv6: ipv6.as_ref().is_ok_and(test),
                 };
@@ -126,7 +126,7 @@ pub(super) fn start(
 }
 
 /// The socket that owns the table of one IP family.
-struct Writer {
+struct TableWriter {
     socket: OwnedFd,
     table: Table,
     installed: Vec<Forward>,
@@ -159,7 +159,7 @@ impl Counts {
     }
 }
 
-impl Writer {
+impl TableWriter {
     /// Opens the socket, and fails unless the kernel accepts a sample rule.
     /// That rule matches no packet, because no interface has the index 0.
     fn open(name: &str, unspecified: IpAddr) -> io::Result<Self> {
@@ -179,13 +179,13 @@ impl Writer {
             has_arrival: false,
             suspended_until: Instant::now(),
         };
-        writer.set(&[Forward {
+        writer.install_rules(&[Forward {
             address: unspecified,
             link: 0,
             previous: vec![(NodeId(0), unspecified)],
             holder: None,
         }])?;
-        writer.set(&[])?;
+        writer.install_rules(&[])?;
         Ok(writer)
     }
 
@@ -193,46 +193,49 @@ impl Writer {
     fn maintain(&mut self, forwards: &[Forward], is_lost: bool, metrics: &AnnouncerMetrics) -> bool {
         self.has_sent = false;
         if Instant::now() >= self.suspended_until {
-            let checked = if is_lost { Err(Failure::Lost) } else { self.count(metrics) };
-            let Err(error) = checked.and_then(|()| Ok(self.set(forwards)?)) else { return true };
+            let checked = if is_lost { Err(Failure::Lost) } else { self.check_counters(metrics) };
+            let Err(error) = checked.and_then(|()| Ok(self.install_rules(forwards)?)) else { return true };
             let family = if self.table.is_ipv4 { "IPv4" } else { "IPv6" };
             tracing::warn!(%error, family, "forwarding is suspended for a minute, so connections that have moved are reset");
             self.suspended_until = Instant::now() + SUSPENSION;
         }
         // If removing the rules fails too, the next call tries again.
-        let _ = self.set(&[]);
+        let _ = self.install_rules(&[]);
         false
     }
 
-    fn count(&mut self, metrics: &AnnouncerMetrics) -> Result<(), Failure> {
+    fn check_counters(&mut self, metrics: &AnnouncerMetrics) -> Result<(), Failure> {
         if self.installed.is_empty() {
             self.counts = Counts::default();
             return Ok(());
         }
-        let new =
-            Counts { diverted: self.read(DIVERTED)?, sent: self.read(SENT)?, received: self.read(RECEIVED)? };
+        let new = Counts {
+            diverted: self.read_counter(DIVERTED)?,
+            sent: self.read_counter(SENT)?,
+            received: self.read_counter(RECEIVED)?,
+        };
         let old = std::mem::replace(&mut self.counts, new);
         metrics.count_forwarded(new.sent.saturating_sub(old.sent), new.received.saturating_sub(old.received));
         self.has_sent = new.sent > old.sent;
-        self.has_arrival |= self.read(ARRIVED)? > 0;
+        self.has_arrival |= self.read_counter(ARRIVED)? > 0;
         if new.is_blocked_since(old) {
             return Err(Failure::Blocked);
         }
         Ok(())
     }
 
-    fn read(&self, counter: &str) -> io::Result<u64> {
+    fn read_counter(&self, counter: &str) -> io::Result<u64> {
         send(&self.socket, &self.table.get_counter(counter), SendFlags::empty())?;
         let mut reply = [0; 512];
         let (length, _) = recv(&self.socket, &mut reply[..], RecvFlags::DONTWAIT)?;
-        packets(&reply[..length]).ok_or_else(|| io::ErrorKind::InvalidData.into())
+        packet_count(&reply[..length]).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    fn set(&mut self, all: &[Forward]) -> io::Result<()> {
-        let wanted = all.iter().filter(|one| one.address.is_ipv4() == self.table.is_ipv4);
+    fn install_rules(&mut self, all: &[Forward]) -> io::Result<()> {
+        let wanted = all.iter().filter(|forward| forward.address.is_ipv4() == self.table.is_ipv4);
         // Only a previous holder receives packets that it may have to send back.
         let links: BTreeSet<LinkId> =
-            wanted.clone().filter(|one| one.holder.is_some()).map(|one| one.link).collect();
+            wanted.clone().filter(|forward| forward.holder.is_some()).map(|forward| forward.link).collect();
         // Kubernetes needs IP forwarding, so it counts as enabled if the setting cannot be read.
         let has_ip_forwarding = links.into_iter().all(|link| self.read_ip_forwarding(link).unwrap_or(true));
         if wanted.clone().ne(&self.installed) || has_ip_forwarding != self.has_ip_forwarding {

@@ -22,7 +22,7 @@ use crate::plan::interfaces::Interface;
 use crate::plan::model::{LinkId, Mac};
 
 /// The shortest time between two readings of the interfaces and routes. Each new pod causes several netlink notifications.
-const PAUSE: Duration = Duration::from_millis(50);
+const MIN_READ_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Sends the interfaces immediately and whenever they change. Returns only on an error.
 pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Result<()> {
@@ -33,14 +33,14 @@ pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Re
     let (requests, handle, _) = rtnetlink::new_connection()?;
     let mut changes = notifications.filter(|(message, _)| std::future::ready(is_relevant(message)));
     let follow = async {
-        let mut known = None;
+        let mut last_sent = None;
         loop {
-            let interfaces = read(&routes(&handle).await.map_err(io::Error::other)?)?;
-            if known.as_ref() != Some(&interfaces) {
+            let interfaces = read_interfaces(&routes(&handle).await.map_err(io::Error::other)?)?;
+            if last_sent.as_ref() != Some(&interfaces) {
                 // A send error can be ignored: if the packet thread has exited, that thread's result reports the cause.
-                let _ = inputs.send(Input::Interfaces(known.insert(interfaces).clone()));
+                let _ = inputs.send(Input::Interfaces(last_sent.insert(interfaces).clone()));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(MIN_READ_INTERVAL).await;
             changes.next().await.ok_or(io::ErrorKind::BrokenPipe)?;
             while let Some(Some(_)) = changes.next().now_or_never() {}
         }
@@ -61,12 +61,12 @@ fn is_relevant(message: &NetlinkMessage<RouteNetlinkMessage>) -> bool {
     }
 }
 
-fn is_main(RouteMessage { header, .. }: &RouteMessage) -> bool {
+fn is_main_table_unicast(RouteMessage { header, .. }: &RouteMessage) -> bool {
     header.table == RouteHeader::RT_TABLE_MAIN && header.kind == RouteType::Unicast
 }
 
 fn is_default(route: &RouteMessage) -> bool {
-    is_main(route) && route.header.destination_prefix_length == 0
+    is_main_table_unicast(route) && route.header.destination_prefix_length == 0
 }
 
 fn ip_of(address: &RouteAddress) -> Option<IpAddr> {
@@ -91,7 +91,7 @@ fn subnet_route(route: &RouteMessage) -> Option<(IpNet, LinkId)> {
     }
     let subnet = IpNet::new(destination?, route.header.destination_prefix_length).ok()?;
     // Network plugins add a host route for each pod.
-    (is_main(route) && subnet.prefix_len() < subnet.max_prefix_len()).then_some((subnet, link?))
+    (is_main_table_unicast(route) && subnet.prefix_len() < subnet.max_prefix_len()).then_some((subnet, link?))
 }
 
 /// The relevant routes of the main table.
@@ -153,7 +153,7 @@ async fn routes(handle: &Handle) -> Result<Routes, rtnetlink::Error> {
     Ok(found)
 }
 
-fn read(routes: &Routes) -> io::Result<Vec<(Interface, LinkAddr)>> {
+fn read_interfaces(routes: &Routes) -> io::Result<Vec<(Interface, LinkAddr)>> {
     let entries: Vec<InterfaceAddress> = getifaddrs()?.collect();
     let mut subnets: BTreeMap<&str, Vec<IpNet>> = BTreeMap::new();
     for entry in &entries {

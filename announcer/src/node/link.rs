@@ -26,40 +26,40 @@ pub(crate) fn check_permission() -> Result<(), Error> {
 }
 
 /// A classic BPF program that accepts ARP, neighbour solicitations and advertisements, and broadcasts to the heartbeat port.
-fn filter() -> [SockFilter; 19] {
+fn bpf_filter() -> [SockFilter; 19] {
     const VLAN_ID: u32 = 0xffff_f000 + 44;
     const ACCEPT: u8 = 17;
     const DROP: u8 = 18;
-    let word = |offset| SockFilter::new(0x20, 0, 0, offset);
-    let half = |offset| SockFilter::new(0x28, 0, 0, offset);
-    let byte = |offset| SockFilter::new(0x30, 0, 0, offset);
+    let load_word = |offset| SockFilter::new(0x20, 0, 0, offset);
+    let load_half_word = |offset| SockFilter::new(0x28, 0, 0, offset);
+    let load_byte = |offset| SockFilter::new(0x30, 0, 0, offset);
     let jump = |code, at: u8, value, yes: u8, no: u8| SockFilter::new(code, yes - at - 1, no - at - 1, value);
     let if_equal = |at, value, yes, no| jump(0x15, at, value, yes, no);
-    let keep = |bytes| SockFilter::new(0x06, 0, 0, bytes);
+    let accept_bytes = |bytes| SockFilter::new(0x06, 0, 0, bytes);
     [
         // A frame with a VLAN tag belongs to another interface. Old kernels leave the VLAN ID in place when they remove the tag.
-        word(VLAN_ID + 4),
+        load_word(VLAN_ID + 4),
         if_equal(1, 0, 4, 2),
-        word(VLAN_ID),
+        load_word(VLAN_ID),
         jump(0x45, 3, 0xfff, DROP, 4),
         // 4: the EtherType.
-        half(12),
+        load_half_word(12),
         if_equal(5, 0x0806, ACCEPT, 6),
         if_equal(6, 0x86dd, 7, 12),
         // 7: IPv6. The next header, and the ICMPv6 type.
-        byte(20),
+        load_byte(20),
         if_equal(8, 58, 9, DROP),
-        byte(54),
+        load_byte(54),
         if_equal(10, 135, ACCEPT, 11),
         if_equal(11, 136, ACCEPT, DROP),
         // 12: IPv4. The destination address and port.
         if_equal(12, 0x0800, 13, DROP),
-        word(30),
+        load_word(30),
         if_equal(14, u32::MAX, 15, DROP),
-        half(36),
+        load_half_word(36),
         if_equal(16, PORT.into(), ACCEPT, DROP),
-        keep(u32::MAX),
-        keep(0),
+        accept_bytes(u32::MAX),
+        accept_bytes(0),
     ]
 }
 
@@ -80,7 +80,7 @@ impl Link {
         socket.attach_filter(&[SockFilter::new(0x06, 0, 0, 0)])?;
         bind(socket.as_raw_fd(), address)?;
         while (&socket).read(&mut [0]).is_ok() {}
-        socket.attach_filter(&filter())?;
+        socket.attach_filter(&bpf_filter())?;
         socket.set_recv_buffer_size(BUFFER_BYTES)?;
         socket.set_send_buffer_size(BUFFER_BYTES)?;
         // The function that replaces the deprecated `AsyncFd::new` is `unsafe`. Its safety requirement is met here too, because `Socket`

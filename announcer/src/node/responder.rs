@@ -20,8 +20,8 @@ use super::messages::{Input, Report};
 use crate::error::Error;
 use crate::metrics::AnnouncerMetrics;
 use crate::plan::candidates::Eligible;
-use crate::plan::election::{Election, Notice, Output, Setup};
-use crate::plan::interfaces::{Allowed, Interface, remember_failed};
+use crate::plan::election::{Election, OutgoingFrame, Output, Setup};
+use crate::plan::interfaces::{Allowed, Interface, restore_down_interfaces};
 use crate::plan::model::{ClusterId, ElectionResult, Families, Heartbeat, LinkId, Mac, NodeId, ProcessId};
 use crate::plan::rank::Attachment;
 use crate::plan::timers::{Millis, Timers};
@@ -39,15 +39,15 @@ pub(crate) fn start(
     reports: UnboundedSender<Report>,
 ) -> Result<impl Future<Output = Result<(), Error>>, Error> {
     let [.., r0, r1, r2, r3] = RandomState::new().hash_one(node.0).to_be_bytes();
-    let own = ProcessId { node, instance: u32::from_be_bytes([r0, r1, r2, r3]) };
+    let own_process = ProcessId { node, instance: u32::from_be_bytes([r0, r1, r2, r3]) };
     let malformed = metrics.malformed_packets.clone();
     let forwarder =
-        forwarder::start(own.instance, metrics, input_sender.downgrade()).map_err(Error::Thread)?;
+        forwarder::start(own_process.instance, metrics, input_sender.downgrade()).map_err(Error::Thread)?;
     let (done, result) = oneshot::channel();
     let run = move || {
         let responder = Responder {
             cluster,
-            election: Election::new(own, timers, 0),
+            election: Election::new(own_process, timers, 0),
             started: Instant::now(),
             addresses: BTreeMap::new(),
             interfaces: Vec::new(),
@@ -103,10 +103,10 @@ impl Responder {
                     link.send(&link.station.answer(query, holder));
                 }
             }
-            if let Some(farewell) = self.election.farewell(now) {
+            if let Some(final_heartbeat) = self.election.final_heartbeat(now) {
                 let abandoned = self.election.held().map(|address| (address, ElectionResult::Abandoned));
                 self.report(Report::ElectionResults(abandoned.collect()));
-                return self.broadcast(&farewell);
+                return self.broadcast(&final_heartbeat);
             }
             let next = if has_more { now } else { self.election.next_step() };
             let arrival = std::future::poll_fn(|context| {
@@ -162,7 +162,7 @@ impl Responder {
                         && (address.is_ipv4() || !self.election.is_peer(mac));
                     if holder.is_some() || (is_foreign && !(needs_proof && proxied_to.is_some())) {
                         self.election.hear_answer(index, address, mac, holder, now);
-                    } else if is_foreign && proxied_to == Some(self.source_for(index, address).into()) {
+                    } else if is_foreign && proxied_to == Some(self.arp_sender_for(index, address).into()) {
                         // A host that replies has finished its own conflict detection, so an ARP probe cannot make it give up the address.
                         let anonymous = Station { ipv4: Ipv4Addr::UNSPECIFIED, ..link.station };
                         link.send(&anonymous.probe(address, Some(mac)));
@@ -172,8 +172,8 @@ impl Responder {
                         self.election.hear_gateway(index);
                     }
                 }
-                if let Some(check) = received.query.filter(|query| query.is_check && is_remote) {
-                    self.election.hear_check(index, check.address, check.requester_mac, now);
+                if let Some(check) = received.query.filter(|query| query.is_conflict_check && is_remote) {
+                    self.election.hear_conflict_check(index, check.address, check.requester_mac, now);
                 }
                 queries.extend(received.query.map(|query| (index, query)));
             }
@@ -196,13 +196,13 @@ impl Responder {
                 self.resolve(interface, *gateway, None);
             }
         }
-        for (index, address, notice) in output.notices {
+        for (index, address, outgoing) in output.outgoing_frames {
             let Some((link, interface)) = self.links.get(&index).zip(self.interface(index)) else { continue };
-            let prober = Station { ipv4: self.source_for(index, address), ..link.station };
-            match notice {
-                Notice::Probe(host) => link.send(&prober.probe(address, host)),
-                Notice::Resolve(mac) => self.resolve(interface, address, Some(mac)),
-                Notice::Announce(holder, host) => {
+            let prober = Station { ipv4: self.arp_sender_for(index, address), ..link.station };
+            match outgoing {
+                OutgoingFrame::Probe(host) => link.send(&prober.probe(address, host)),
+                OutgoingFrame::Resolve(mac) => self.resolve(interface, address, Some(mac)),
+                OutgoingFrame::Announce(holder, host) => {
                     link.send(&link.station.announcement(address, holder, host));
                 }
             }
@@ -223,16 +223,18 @@ impl Responder {
     ///
     /// A host may ignore a request whose sender is in another subnet, but it must answer an ARP probe, whose sender is 0.0.0.0. So this
     /// returns 0.0.0.0 if the interface has no address in the subnet of `address`.
-    fn source_for(&self, index: LinkId, address: IpAddr) -> Ipv4Addr {
-        self.interface(index).and_then(|one| one.ipv4_next_to(address)).unwrap_or(Ipv4Addr::UNSPECIFIED)
+    fn arp_sender_for(&self, index: LinkId, address: IpAddr) -> Ipv4Addr {
+        self.interface(index).and_then(|one| one.ipv4_in_subnet_of(address)).unwrap_or(Ipv4Addr::UNSPECIFIED)
     }
 
     /// Sends an ARP or NDP request for the address of a gateway or a node. Like the kernel, this function never uses the unspecified
     /// address as the source.
     fn resolve(&self, interface: &Interface, address: IpAddr, host: Option<Mac>) {
         let Some(link) = self.links.get(&interface.index) else { return };
-        let station =
-            Station { ipv4: interface.ipv4_next_to(address).unwrap_or(link.station.ipv4), ..link.station };
+        let station = Station {
+            ipv4: interface.ipv4_in_subnet_of(address).unwrap_or(link.station.ipv4),
+            ..link.station
+        };
         let source: IpAddr = if address.is_ipv4() { station.ipv4.into() } else { station.ipv6.into() };
         if !source.is_unspecified() {
             link.send(&station.probe(address, host));
@@ -261,23 +263,23 @@ impl Responder {
                         self.election.remove_address(address);
                     }
                 }
-                self.update(&changed);
+                self.update_addresses(&changed);
                 self.election.start();
             }
             Input::Interfaces(all) => {
                 self.bind_addresses =
                     all.iter().map(|(interface, address)| (interface.index, *address)).collect();
                 let mut interfaces: Vec<_> = all.into_iter().map(|(interface, _)| interface).collect();
-                remember_failed(&mut interfaces, &self.interfaces);
+                restore_down_interfaces(&mut interfaces, &self.interfaces);
                 self.interfaces = interfaces;
-                self.update(&self.addresses.keys().copied().collect::<Vec<_>>());
+                self.update_addresses(&self.addresses.keys().copied().collect::<Vec<_>>());
             }
             Input::Stale(is_stale) => self.election.set_stale(is_stale, self.now()),
             Input::Nodes(nodes) => self.election.set_nodes(nodes),
             Input::Proxy(state) => self.election.set_proxy(state),
             Input::EndpointsServed(address) => {
                 self.addresses.entry(address).and_modify(|entry| entry.awaits_proxy = false);
-                self.set_up(address);
+                self.pass_to_election(address);
             }
             Input::CanForward(families) => self.election.set_can_forward(families),
             Input::Installed(forwards) => {
@@ -304,18 +306,18 @@ impl Responder {
             if eligible.interfaces == Allowed::default() {
                 eligible.interfaces = before.eligible.interfaces;
             }
-            let is_new =
+            let has_new_health_check =
                 eligible.health_checks.iter().any(|port| !before.eligible.health_checks.contains(port));
-            if is_new {
+            if has_new_health_check {
                 self.report(Report::NewEndpoints(address, eligible.health_checks.clone()));
             }
-            awaits_proxy = is_new || before.awaits_proxy;
+            awaits_proxy = has_new_health_check || before.awaits_proxy;
         }
         self.addresses.insert(address, AddressEntry { eligible, chosen: Vec::new(), awaits_proxy });
     }
 
     /// Chooses the interfaces of these addresses, and passes the addresses to the election.
-    fn update(&mut self, changed: &[IpAddr]) {
+    fn update_addresses(&mut self, changed: &[IpAddr]) {
         for address in changed {
             if let Some(entry) = self.addresses.get_mut(address) {
                 entry.chosen = entry.eligible.interfaces.choose(*address, &self.interfaces);
@@ -326,11 +328,11 @@ impl Responder {
         let links = open.map(|one| (one.index, !one.gateways.is_empty())).collect();
         self.election.set_links(&links, self.now());
         for address in changed {
-            self.set_up(*address);
+            self.pass_to_election(*address);
         }
     }
 
-    fn set_up(&mut self, address: IpAddr) {
+    fn pass_to_election(&mut self, address: IpAddr) {
         let Some(entry) = self.addresses.get(&address) else { return };
         let open = entry.chosen.iter().filter(|(index, _)| self.links.contains_key(index));
         let used = open.clone().filter_map(|(index, _)| self.interface(*index));
@@ -339,7 +341,7 @@ impl Responder {
             links: used.clone().map(|one| one.index).collect(),
             link_names: used.clone().map(|one| one.name.clone()).collect(),
             attachment: open.map(|(_, attachment)| *attachment).max().unwrap_or_default(),
-            is_broadcast: used.clone().any(|one| one.broadcasts_to(address)),
+            is_broadcast: used.clone().any(|one| one.has_broadcast_address(address)),
             is_routed: entry.eligible.interfaces.is_routed(address, used.clone()),
             configured_on: self.interfaces.iter().find(|one| one.owns(address)).map(|one| one.name.clone()),
             awaits_proxy: entry.awaits_proxy,

@@ -85,7 +85,7 @@ pub(crate) fn eligible<'a>(
     users: &[User<'_>],
     advertisements: &[Advertisement],
     nodes: impl Iterator<Item = &'a CachedNode>,
-    (own, seed): (NodeId, u64),
+    (own_node, seed): (NodeId, u64),
 ) -> Result<Eligible, Obstacle> {
     let applying: Vec<_> = advertisements
         .iter()
@@ -107,7 +107,7 @@ pub(crate) fn eligible<'a>(
         let mut weight = None;
         for advertisement in applying.iter().filter(|one| one.selects_node(&node.labels)) {
             weight = Some(advertisement.weight(&node.labels).saturating_add(weight.unwrap_or(0)));
-            if node.id == own {
+            if node.id == own_node {
                 interfaces.automatic |= advertisement.interfaces().is_empty();
                 interfaces.named.extend_from_slice(advertisement.interfaces());
             }
@@ -126,16 +126,19 @@ pub(crate) fn eligible<'a>(
     }
     // The candidates are the nodes that can serve the most `Local` Services. A Service without endpoints therefore does not take a shared
     // address away from the other Services that use it.
-    let most = selected.iter().map(|(served, _)| *served).max().ok_or(Obstacle::NoEligibleNode)?;
-    if most == 0 && users.iter().all(|user| user.local_endpoints.is_some()) {
+    let most_served = selected.iter().map(|(served, _)| *served).max().ok_or(Obstacle::NoEligibleNode)?;
+    if most_served == 0 && users.iter().all(|user| user.local_endpoints.is_some()) {
         let is_on_ineligible_node = users
             .iter()
             .flat_map(|user| &user.local_endpoints)
             .any(|all| all.values().any(|endpoint| endpoint.serves()));
         return Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node });
     }
-    let mut candidates: Vec<_> =
-        selected.into_iter().filter(|(served, _)| *served == most).map(|(_, candidate)| candidate).collect();
+    let mut candidates: Vec<_> = selected
+        .into_iter()
+        .filter(|(served, _)| *served == most_served)
+        .map(|(_, candidate)| candidate)
+        .collect();
     candidates.sort_by_cached_key(|candidate| {
         (Reverse(candidate.placement), xxh3_64_with_seed(&candidate.node.0.to_be_bytes(), seed))
     });

@@ -22,9 +22,10 @@ const EXCLUSIONS: &str = "fails the node selectors, has the condition NetworkUna
     node.kubernetes.io/exclude-from-external-load-balancers (kubeadm sets it on control plane nodes, and \
     --ignore-exclude-lb ignores it)";
 // The check in `docs/load-balancer-migration.md` looks for the words "default route", "direct route" and "although".
-const FALLBACK: &str = "the interface of its default route, because it has none in that subnet";
-const ROUTED: &str = "the interface of a direct route, because it has none in that subnet";
-const NAME_INTERFACE: &str =
+const DEFAULT_ROUTE_INTERFACE: &str =
+    "the interface of its default route, because it has none in that subnet";
+const DIRECT_ROUTE_INTERFACE: &str = "the interface of a direct route, because it has none in that subnet";
+const OTHER_LINK_HINT: &str =
     "(if the clients are on another link, name its interface in the pool or L2Advertisement)";
 
 /// One address of a Service.
@@ -63,7 +64,7 @@ pub(crate) struct Writer<'a> {
 pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Option<Verdict> {
     let first = addresses.first()?;
     let Membership { peers, has_link, is_reporter, .. } = writer.membership;
-    let writes = match first.election_result {
+    let should_write = match first.election_result {
         ElectionResult::Held { .. } | ElectionResult::Abandoned => true,
         ElectionResult::Electing | ElectionResult::HeldBy(..) => false,
         ElectionResult::Vacant { has_candidate }
@@ -77,7 +78,7 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
             is_reporter
         }
     };
-    if !writes {
+    if !should_write {
         return None;
     }
     let parts = addresses.iter().map(|state| describe(state, writer)).collect::<Option<Vec<_>>>()?;
@@ -134,8 +135,8 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
                 Some(Caveat::HostAddress) => {
                     ", although hosts there cannot connect to their subnet's broadcast address, so request another one"
                 }
-                Some(Caveat::Subnet) => &format!(", {FALLBACK} {NAME_INTERFACE}"),
-                Some(Caveat::RoutedSubnet) => &format!(", {ROUTED} {NAME_INTERFACE}"),
+                Some(Caveat::Subnet) => &format!(", {DEFAULT_ROUTE_INTERFACE} {OTHER_LINK_HINT}"),
+                Some(Caveat::RoutedSubnet) => &format!(", {DIRECT_ROUTE_INTERFACE} {OTHER_LINK_HINT}"),
             };
             let rival = rival.map(|host| describe_host(host, "answers for it too", writer));
             let rival = rival.map(|rival| format!(", but {rival}")).unwrap_or_default();
@@ -148,9 +149,9 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
         (None, ElectionResult::HeldBy(holder, caveat)) => {
             let holder = (writer.name_of)(*holder)?;
             let place = match caveat {
-                Some(Caveat::Subnet) => &format!(" on {FALLBACK} {NAME_INTERFACE}"),
+                Some(Caveat::Subnet) => &format!(" on {DEFAULT_ROUTE_INTERFACE} {OTHER_LINK_HINT}"),
                 Some(Caveat::RoutedSubnet) => {
-                    &format!(", to which node {node} has only a direct route {NAME_INTERFACE}")
+                    &format!(", to which node {node} has only a direct route {OTHER_LINK_HINT}")
                 }
                 _ => "",
             };

@@ -36,7 +36,7 @@ pub(crate) struct Allowed {
 
 impl Interface {
     /// The prefix length of the interface's most specific route to an address.
-    fn route_to(&self, address: IpAddr) -> Option<u8> {
+    fn route_prefix_length(&self, address: IpAddr) -> Option<u8> {
         self.routed.iter().filter(|subnet| subnet.contains(&address)).map(IpNet::prefix_len).max()
     }
 
@@ -51,11 +51,11 @@ impl Interface {
     /// Whether packets to a host need a gateway. Returns false for an interface without an address, because its address may be changing.
     pub(crate) fn is_in_other_subnet(&self, host: Ipv4Addr) -> bool {
         let has_address = self.subnets.iter().any(|subnet| subnet.addr().is_ipv4());
-        has_address && !self.has_subnet_of(host.into()) && self.route_to(host.into()).is_none()
+        has_address && !self.has_subnet_of(host.into()) && self.route_prefix_length(host.into()).is_none()
     }
 
     /// Returns the interface's own IPv4 address in the subnet that contains `address`.
-    pub(crate) fn ipv4_next_to(&self, address: IpAddr) -> Option<Ipv4Addr> {
+    pub(crate) fn ipv4_in_subnet_of(&self, address: IpAddr) -> Option<Ipv4Addr> {
         self.subnets.iter().find_map(|subnet| match subnet {
             IpNet::V4(own) if subnet.contains(&address) => Some(own.addr()),
             _ => None,
@@ -63,16 +63,17 @@ impl Interface {
     }
 
     /// Whether an address is the broadcast address of one of the interface's subnets. A /31 has no broadcast address.
-    pub(crate) fn broadcasts_to(&self, address: IpAddr) -> bool {
+    pub(crate) fn has_broadcast_address(&self, address: IpAddr) -> bool {
         address.is_ipv4()
             && self.subnets.iter().any(|subnet| subnet.prefix_len() < 31 && subnet.broadcast() == address)
     }
 
     fn attachment(&self, address: IpAddr, all: &[Self]) -> Option<Attachment> {
         let is_best = |length| {
-            all.iter().all(|one| !one.has_subnet_of(address) && one.route_to(address) <= Some(length))
+            all.iter()
+                .all(|one| !one.has_subnet_of(address) && one.route_prefix_length(address) <= Some(length))
         };
-        if self.has_subnet_of(address) || self.route_to(address).is_some_and(is_best) {
+        if self.has_subnet_of(address) || self.route_prefix_length(address).is_some_and(is_best) {
             Some(Attachment::Attached)
         } else if self.gateways.iter().any(|gateway| gateway.is_ipv4() == address.is_ipv4()) {
             Some(Attachment::DefaultRoute)
@@ -89,7 +90,7 @@ impl Allowed {
         let mut chosen = chosen.peekable();
         chosen.peek().is_some()
             && chosen.all(|one| {
-                one.route_to(address).is_some()
+                one.route_prefix_length(address).is_some()
                     && !one.has_subnet_of(address)
                     && !self.named.contains(&one.name)
             })
@@ -113,10 +114,10 @@ impl Allowed {
         };
         let allowed: Vec<_> = usable.filter_map(|one| Some((one, attachment(one)?))).collect();
         // If several interfaces are in the subnet, the reverse path filter accepts packets only on the interface that has the route.
-        let best_route = allowed.iter().filter_map(|(one, _)| one.route_to(address)).max();
+        let best_route = allowed.iter().filter_map(|(one, _)| one.route_prefix_length(address)).max();
         allowed
             .into_iter()
-            .filter(|(one, _)| !one.has_subnet_of(address) || one.route_to(address) == best_route)
+            .filter(|(one, _)| !one.has_subnet_of(address) || one.route_prefix_length(address) == best_route)
             // The kernel answers for an interface's own address.
             .filter(|(one, _)| !one.owns(address))
             .map(|(one, attachment)| (one.index, attachment))
@@ -126,7 +127,7 @@ impl Allowed {
 
 /// Restores the addresses and routes that the kernel removes from an interface that goes down, so that the choice of interfaces stays the
 /// same.
-pub(crate) fn remember_failed(interfaces: &mut [Interface], before: &[Interface]) {
+pub(crate) fn restore_down_interfaces(interfaces: &mut [Interface], before: &[Interface]) {
     for interface in interfaces.iter_mut().filter(|interface| !interface.has_carrier) {
         if let Some(known) = before.iter().find(|known| known.index == interface.index) {
             interface.subnets.clone_from(&known.subnets);

@@ -49,7 +49,7 @@ impl Rank {
     /// How long a node must keep this rank before it replaces a holder. `None` unless it outranks the holder.
     ///
     /// A difference that is often temporary, such as the restart of a proxy, has the longest delay.
-    pub(crate) fn delay_over(self, holder: Self, timers: Timers) -> Option<Millis> {
+    pub(crate) fn takeover_delay(self, holder: Self, timers: Timers) -> Option<Millis> {
         let own = self.placement;
         let other = holder.placement;
         if self <= holder {
@@ -59,7 +59,7 @@ impl Rank {
         } else if (self.attachment, self.receives) > (holder.attachment, holder.receives) {
             Some(timers.idle_interval())
         } else {
-            Some(timers.handover())
+            Some(timers.handover_timeout())
         }
     }
 }

@@ -5,7 +5,7 @@ use service_allocators::load_balancer::{Advertisement, Labels, Pool};
 
 use super::candidates::{CachedNode, Endpoint, Obstacle, User, eligible};
 use super::condition::{AddressState, Writer, verdict};
-use super::interfaces::{Allowed, Interface, remember_failed};
+use super::interfaces::{Allowed, Interface, restore_down_interfaces};
 use super::model::{ElectionResult, Host, Mac, Membership, NodeId};
 use super::rank::Attachment;
 use super::timers::{Timers, TimersError};
@@ -41,30 +41,37 @@ fn advertisements(specs: &[Value]) -> Vec<Advertisement> {
 }
 
 #[test]
-fn a_local_address_prefers_ready_endpoints_and_serves_most_of_its_services() {
+fn local_policy_candidates_serve_the_most_services_and_ready_endpoints_come_first() {
     use Endpoint::{Ready, Terminating};
-    let of = |services: &[Option<&[(u64, Endpoint)]>]| candidates(services, &[Advertisement::default()]);
-    assert_eq!(of(&[Some(&[(0, Terminating), (1, Ready)])]), Ok(vec![1, 0]));
-    assert_eq!(of(&[Some(&[(0, Terminating)])]), Ok(vec![0]));
-    assert_eq!(of(&[Some(&[(0, Ready), (1, Ready)]), Some(&[(1, Terminating), (2, Ready)])]), Ok(vec![1]));
-    assert_eq!(of(&[Some(&[(2, Ready)]), Some(&[])]), Ok(vec![2]));
-    assert_eq!(of(&[Some(&[(7, Ready)])]), Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: true }));
-    assert_eq!(of(&[Some(&[])]), Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false }));
-    assert_eq!(of(&[Some(&[]), None]).map(|all| all.len()), Ok(3));
+    let candidates_for =
+        |services: &[Option<&[(u64, Endpoint)]>]| candidates(services, &[Advertisement::default()]);
+    assert_eq!(candidates_for(&[Some(&[(0, Terminating), (1, Ready)])]), Ok(vec![1, 0]));
+    assert_eq!(candidates_for(&[Some(&[(0, Terminating)])]), Ok(vec![0]));
+    assert_eq!(
+        candidates_for(&[Some(&[(0, Ready), (1, Ready)]), Some(&[(1, Terminating), (2, Ready)])]),
+        Ok(vec![1])
+    );
+    assert_eq!(candidates_for(&[Some(&[(2, Ready)]), Some(&[])]), Ok(vec![2]));
+    assert_eq!(
+        candidates_for(&[Some(&[(7, Ready)])]),
+        Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: true })
+    );
+    assert_eq!(candidates_for(&[Some(&[])]), Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false }));
+    assert_eq!(candidates_for(&[Some(&[]), None]).map(|all| all.len()), Ok(3));
 }
 
 #[test]
 fn advertisements_are_combined_and_order_the_nodes_by_preference() {
     let node = |number: &str| json!({"matchLabels": {"n": number}});
-    let of = |specs: &[Value]| candidates(&[None], &advertisements(specs));
+    let candidates_for = |specs: &[Value]| candidates(&[None], &advertisements(specs));
     for (first, second) in [(1, 2), (2, 1)] {
         let preferred = json!([{"weight": 5, "preference": node(&first.to_string())}]);
         let specs =
             ["1", "2"].map(|one| json!({"nodeSelectors": [node(one)], "preferredNodeSelectors": preferred}));
-        assert_eq!(of(&specs), Ok(vec![first, second]));
+        assert_eq!(candidates_for(&specs), Ok(vec![first, second]));
     }
-    assert_eq!(of(&[json!({"nodeSelectors": [node("9")]})]), Err(Obstacle::NoEligibleNode));
-    assert_eq!(of(&[json!({"serviceSelectors": [node("1")]})]), Err(Obstacle::NoAdvertisement));
+    assert_eq!(candidates_for(&[json!({"nodeSelectors": [node("9")]})]), Err(Obstacle::NoEligibleNode));
+    assert_eq!(candidates_for(&[json!({"serviceSelectors": [node("1")]})]), Err(Obstacle::NoAdvertisement));
 }
 
 /// Returns an interface with these addresses. The kernel routes the subnets of the addresses through this interface.
@@ -93,7 +100,7 @@ fn an_interface_is_chosen_by_name_subnet_or_default_route_and_stays_chosen_when_
         [interface(0, &["192.0.2.5/24", "fe80::1/64"], &["192.0.2.1"]), interface(1, &["fd00::5/64"], &[])];
     let mut all = before.clone();
     all[1] = Interface { has_carrier: false, ..interface(1, &[], &[]) };
-    remember_failed(&mut all, &before);
+    restore_down_interfaces(&mut all, &before);
     assert_eq!(chosen(&all, "fd00::9", &[], true), [(1, Attached)]);
     assert_eq!(chosen(&all, "fd01::9", &[], true), [(0, OtherFamily)]);
     assert_eq!(chosen(&all, "10.0.0.9", &[], true), [(0, DefaultRoute)]);
@@ -105,7 +112,7 @@ fn an_interface_is_chosen_by_name_subnet_or_default_route_and_stays_chosen_when_
 }
 
 #[test]
-fn the_most_specific_direct_route_counts_unless_an_interface_is_in_the_subnet() {
+fn choose_prefers_an_interface_in_the_subnet_and_then_the_most_specific_direct_route() {
     let routed = |index, route: &str| Interface {
         routed: vec![route.parse().unwrap()],
         ..interface(index, &["fd00::5/128"], &[])
@@ -119,7 +126,7 @@ fn the_most_specific_direct_route_counts_unless_an_interface_is_in_the_subnet() 
     ];
     let mut all = before.clone();
     all[4] = Interface { has_carrier: false, ..interface(4, &[], &[]) };
-    remember_failed(&mut all, &before);
+    restore_down_interfaces(&mut all, &before);
     for (address, link) in [("10.0.0.9", 0), ("10.1.0.9", 1), ("10.2.0.9", 2), ("fd00::9", 4)] {
         assert_eq!(chosen(&all, address, &[], true), [(link, Attachment::Attached)], "{address}");
     }
@@ -150,7 +157,10 @@ fn an_interface_without_ipv6_is_not_used_for_ipv6() {
 fn only_an_ipv4_subnet_with_more_than_two_addresses_has_a_broadcast_address() {
     let link = interface(0, &["192.0.2.5/25", "198.51.100.0/31", "fd00::1/16"], &[]);
     let addresses = ["192.0.2.127", "192.0.2.126", "198.51.100.1", "fd00:ffff:ffff:ffff:ffff:ffff:ffff:ffff"];
-    assert_eq!(addresses.map(|one| link.broadcasts_to(one.parse().unwrap())), [true, false, false, false]);
+    assert_eq!(
+        addresses.map(|one| link.has_broadcast_address(one.parse().unwrap())),
+        [true, false, false, false]
+    );
 }
 
 #[test]
@@ -208,7 +218,7 @@ fn timers_that_cannot_work_are_rejected() {
 }
 
 #[test]
-fn only_an_interface_with_an_address_finds_a_node_in_another_subnet() {
+fn is_in_other_subnet_is_false_for_an_interface_without_an_ipv4_address() {
     let is_in_other_subnet = |own| interface(1, &[own], &[]).is_in_other_subnet([10, 0, 0, 2].into());
     assert_eq!(["10.0.0.1/24", "10.0.1.1/24", "fe80::1/64"].map(is_in_other_subnet), [false, true, false]);
 }

@@ -45,7 +45,7 @@ impl Timers {
     }
 
     /// How long a candidate waits for the reply to a probe.
-    pub(crate) const fn probe(self) -> Millis {
+    pub(crate) const fn probe_timeout(self) -> Millis {
         self.interval / 2
     }
 
@@ -56,17 +56,17 @@ impl Timers {
     }
 
     /// How long a link may be silent before this node assumes that it cannot receive there.
-    pub(crate) fn silence(self) -> Millis {
+    pub(crate) fn silence_timeout(self) -> Millis {
         self.idle_interval() * 9 / 2
     }
 
     /// How long an address may have no holder before that is reported.
-    pub(crate) const fn vacancy(self) -> Millis {
+    pub(crate) const fn vacancy_timeout(self) -> Millis {
         self.timeout + 20 * self.interval
     }
 
     /// How long a holder that must give up an address waits for a successor.
-    pub(crate) fn handover(self) -> Millis {
-        self.vacancy().max(10_000)
+    pub(crate) fn handover_timeout(self) -> Millis {
+        self.vacancy_timeout().max(10_000)
     }
 }

@@ -18,7 +18,7 @@ use crate::plan::model::{ClusterId, Heartbeat, Holder, Mac, Neighbour};
 /// The UDP port of heartbeats.
 pub(crate) const PORT: u16 = 10267;
 /// Only a packet that no router has forwarded has this hop limit.
-const ON_LINK: u8 = 255;
+const ON_LINK_HOP_LIMIT: u8 = 255;
 const BROADCAST: Mac = Mac([0xff; 6]);
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const SOURCE_MAC_OPTION: u8 = 1;
@@ -43,7 +43,7 @@ pub(crate) struct Query {
     pub(crate) requester_mac: Mac,
     /// Whether the requester is checking the address for conflicts because it wants to use it. A reply would make the requester give the
     /// address up.
-    pub(crate) is_check: bool,
+    pub(crate) is_conflict_check: bool,
 }
 
 /// A host's statement that it has an address.
@@ -115,12 +115,13 @@ impl Station {
         let trailer = payload.get(ArpEthIpv4Packet::LEN..).unwrap_or_default();
         if arp.operation == ArpOperation::REQUEST && sender != target {
             require(!is_multicast(mac))?;
-            let is_check = sender.is_unspecified() && !trailer.starts_with(&self.cluster.0.to_be_bytes());
+            let is_conflict_check =
+                sender.is_unspecified() && !trailer.starts_with(&self.cluster.0.to_be_bytes());
             received.query = Some(Query {
                 address: target.into(),
                 requester: sender.into(),
                 requester_mac: mac,
-                is_check,
+                is_conflict_check,
             });
         }
         let holder = heartbeat::signer(self.cluster, trailer);
@@ -139,7 +140,7 @@ impl Station {
             return Ok(());
         }
         let icmp = Icmpv6Slice::from_slice(payload.payload).map_err(|_| Malformed)?;
-        require(header.hop_limit() == ON_LINK && icmp.code_u8() == 0 && !payload.fragmented)?;
+        require(header.hop_limit() == ON_LINK_HOP_LIMIT && icmp.code_u8() == 0 && !payload.fragmented)?;
         require(icmp.is_checksum_valid(header.source(), header.destination()))?;
         let mut body = icmp.payload();
         let target = Ipv6Addr::from(take::<16>(&mut body)?);
@@ -161,10 +162,14 @@ impl Station {
         let mac = mac.unwrap_or(received.source);
         match icmp.icmp_type() {
             Icmpv6Type::NeighborSolicitation => {
-                let is_check = requester.is_unspecified();
-                require((is_duplicate_check || !is_check) && !is_multicast(mac))?;
-                received.query =
-                    Some(Query { address, requester: requester.into(), requester_mac: mac, is_check });
+                let is_conflict_check = requester.is_unspecified();
+                require((is_duplicate_check || !is_conflict_check) && !is_multicast(mac))?;
+                received.query = Some(Query {
+                    address,
+                    requester: requester.into(),
+                    requester_mac: mac,
+                    is_conflict_check,
+                });
             }
             Icmpv6Type::NeighborAdvertisement(flags) => {
                 require(!(flags.solicited && header.destination_addr().is_multicast()))?;
@@ -180,7 +185,11 @@ impl Station {
     fn read_heartbeat(&self, mac: Mac, payload: &[u8]) -> Result<Option<(Neighbour, Heartbeat)>, Malformed> {
         let packet = Ipv4Slice::from_slice(payload).map_err(|_| Malformed)?;
         let (header, payload) = (packet.header().to_header(), packet.payload());
-        require(header.time_to_live == ON_LINK && payload.ip_number == IpNumber::UDP && !payload.fragmented)?;
+        require(
+            header.time_to_live == ON_LINK_HOP_LIMIT
+                && payload.ip_number == IpNumber::UDP
+                && !payload.fragmented,
+        )?;
         let udp = UdpSlice::from_slice(payload.payload).map_err(|_| Malformed)?;
         let checksum = udp.to_header().calc_checksum_ipv4(&header, udp.payload());
         require(udp.destination_port() == PORT && checksum.is_ok_and(|checksum| checksum == udp.checksum()))?;
@@ -193,7 +202,7 @@ impl Station {
     /// kernel's IP stack.
     pub(crate) fn heartbeat(&self, heartbeat: &Heartbeat) -> Vec<u8> {
         let builder = PacketBuilder::ethernet2(self.mac.0, BROADCAST.0)
-            .ipv4(self.ipv4.octets(), Ipv4Addr::BROADCAST.octets(), ON_LINK)
+            .ipv4(self.ipv4.octets(), Ipv4Addr::BROADCAST.octets(), ON_LINK_HOP_LIMIT)
             .udp(PORT, PORT);
         let payload = heartbeat::encode(self.cluster, heartbeat, self.ipv6);
         let mut frame = vec![0; builder.size(payload.len())];
@@ -289,7 +298,7 @@ impl Station {
 
     fn ndp(&self, kind: Icmpv6Type, source: Ipv6Addr, to: (Mac, Ipv6Addr), body: &[u8]) -> Vec<u8> {
         let builder = PacketBuilder::ethernet2(self.mac.0, to.0.0)
-            .ipv6(source.octets(), to.1.octets(), ON_LINK)
+            .ipv6(source.octets(), to.1.octets(), ON_LINK_HOP_LIMIT)
             .icmpv6(kind);
         let mut frame = vec![0; builder.size(body.len())];
         // This fails only for a payload of more than 64 KiB.

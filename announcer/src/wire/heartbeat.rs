@@ -228,7 +228,7 @@ pub(super) fn decode(
     let generation = input.try_get_u32()?;
     require(lifetime <= MAX_LIFETIME)?;
     let count = input.try_get_u16()?;
-    let mut page = (count > 0).then(|| page(input, count)).transpose()?;
+    let mut page = (count > 0).then(|| get_page(input, count)).transpose()?;
     let health = (flags & RANKED != 0).then(|| health_of(flags));
     let mut ipv6 = Ipv6Addr::UNSPECIFIED;
     let mut arrivals = Families::default();
@@ -260,18 +260,18 @@ pub(super) fn decode(
     Ok(Some((heartbeat, ipv6)))
 }
 
-fn page(input: &mut &[u8], count: u16) -> Result<Page, Malformed> {
+fn get_page(input: &mut &[u8], count: u16) -> Result<Page, Malformed> {
     let (index, claims) = (input.try_get_u16()?, input.try_get_u8()?);
     require(index < count)?;
     Ok(Page {
         index,
         count,
-        claims: (0..claims).map(|_| claim(input)).collect::<Result<_, _>>()?,
+        claims: (0..claims).map(|_| get_claim(input)).collect::<Result<_, _>>()?,
         predecessors: Vec::new(),
     })
 }
 
-fn claim(input: &mut &[u8]) -> Result<(IpAddr, Claim), Malformed> {
+fn get_claim(input: &mut &[u8]) -> Result<(IpAddr, Claim), Malformed> {
     let address = get_address(input)?;
     let intent = match input.try_get_u8()? {
         0 => Intent::Keep,

@@ -165,7 +165,7 @@ impl Table {
         out
     }
 
-    /// A request for a counter. [`packets`] reads the reply.
+    /// A request for a counter. [`packet_count`] reads the reply.
     pub(crate) fn get_counter(&self, name: &str) -> Vec<u8> {
         let mut out = Vec::new();
         self.message(&mut out, GET_OBJECT, 0, |object| _ = object.text(2, name).number(3, COUNTER_OBJECT));
@@ -254,11 +254,11 @@ impl Table {
         for node in nodes {
             self.add_rule(out, LEAVING, |rule| {
                 rule.expression("rt", |route| route.number(1, REGISTER).number(2, key));
-                rule.compare(EQUAL, &octets(node)).count(SENT).finish(ACCEPT)
+                rule.compare(EQUAL, &octets(node)).count(SENT).set_verdict(ACCEPT)
             });
         }
         for forward in forwards {
-            self.add_rule(out, LEAVING, |rule| rule.match_destination(forward.address).finish(DROP));
+            self.add_rule(out, LEAVING, |rule| rule.match_destination(forward.address).set_verdict(DROP));
         }
     }
 
@@ -308,7 +308,7 @@ impl Table {
             condition(self.load_ttl(rule)).count(DIVERTED);
             rule.load(REGISTER, &octets(next_hop)).load(SECOND_REGISTER, &link);
             rule.expression("dup", |dup| dup.number(1, REGISTER).number(2, SECOND_REGISTER));
-            rule.finish(DROP)
+            rule.set_verdict(DROP)
         });
     }
 
@@ -323,7 +323,7 @@ impl Table {
 }
 
 /// The number of packets in the reply to [`Table::get_counter`].
-pub(crate) fn packets(reply: &[u8]) -> Option<u64> {
+pub(crate) fn packet_count(reply: &[u8]) -> Option<u64> {
     let object = reply.get(Nlmsghdr::len() + 4..)?;
     Some(u64::from_be_bytes(*attribute(attribute(object, 4)?, 2)?.first_chunk()?))
 }
@@ -461,7 +461,7 @@ impl Attributes {
         self.expression("objref", |reference| reference.number(1, COUNTER_OBJECT).text(2, counter))
     }
 
-    fn finish(&mut self, code: i32) -> &mut Self {
+    fn set_verdict(&mut self, code: i32) -> &mut Self {
         self.verdict(|verdict| verdict.number(1, code.cast_unsigned()))
     }
 

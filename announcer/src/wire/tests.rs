@@ -131,15 +131,15 @@ fn damage(mut bytes: Vec<u8>, edits: &[(Index, u8)], length: Option<Index>) -> V
 }
 
 #[test]
-fn heartbeats_of_earlier_releases_are_read_and_later_ones_only_add_flags_and_trailers() {
-    let released: &[&[u8]] = &[
+fn the_heartbeat_encoding_is_compatible_with_earlier_releases() {
+    let old_encoding: &[&[u8]] = &[
         b"SCA1",
         &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 9],
         &[1, 1, 0, 0, 1, 44, 0, 0, 0, 2, 0, 1],
         &[0, 0, 1, 4, 192, 0, 2, 100, 1, 0, 0, 0, 3],
     ];
-    let mut released = released.concat();
-    let (mut read, ipv6) = heartbeat::decode(CLUSTER, &released).unwrap().unwrap();
+    let mut old_encoding = old_encoding.concat();
+    let (mut read, ipv6) = heartbeat::decode(CLUSTER, &old_encoding).unwrap().unwrap();
     assert_eq!((read.sender, read.lifetime, read.health), (HOLDER.process, 300, None));
     assert!(ipv6.is_unspecified());
     let claim = &mut read.page.as_mut().unwrap().claims[0].1;
@@ -150,22 +150,22 @@ fn heartbeats_of_earlier_releases_are_read_and_later_ones_only_add_flags_and_tra
         Rank { attachment: Attachment::Attached, receives: true, health, placement: Placement::default() };
     *claim = Claim::Holds { term: 3, intent: Intent::Offer, rank: Some(rank) };
     read.health = Some(health);
-    released[25] |= 4;
-    assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&released));
+    old_encoding[25] |= 4;
+    assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&old_encoding));
 
     // Release 0.3 ends with the rank and the IPv6 address.
-    released.extend([2, 1].into_iter().chain([0; 5 + 16]));
-    assert_eq!(heartbeat::decode(CLUSTER, &released), Ok(Some((read.clone(), ipv6))));
+    old_encoding.extend([2, 1].into_iter().chain([0; 5 + 16]));
+    assert_eq!(heartbeat::decode(CLUSTER, &old_encoding), Ok(Some((read.clone(), ipv6))));
     read.page.as_mut().unwrap().predecessors.push(([192, 0, 2, 100].into(), Predecessor::Node(NodeId(1))));
-    assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&released));
+    assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&old_encoding));
 }
 
 #[test]
 fn the_arp_probe_of_a_peer_is_not_mistaken_for_conflict_detection() {
     let frame = Station { ipv4: Ipv4Addr::UNSPECIFIED, ..station(1) }.probe([192, 0, 2, 100].into(), None);
-    let is_check = |frame| station(2).read(frame).unwrap().query.unwrap().is_check;
-    assert!(!is_check(&frame));
-    assert!(is_check(&frame[..42]));
+    let is_conflict_check = |frame| station(2).read(frame).unwrap().query.unwrap().is_conflict_check;
+    assert!(!is_conflict_check(&frame));
+    assert!(is_conflict_check(&frame[..42]));
 }
 
 #[test]
@@ -192,7 +192,7 @@ proptest! {
         prop_assert_eq!(station(3).read(&frame).unwrap().query.is_none(), is_unicast);
         let probe = station(2).read(&frame).unwrap();
         prop_assert_eq!(probe.statement.map(|sender| sender.address), address.is_ipv4().then(|| station(1).ipv4.into()));
-        prop_assert!(!probe.query.unwrap().is_check);
+        prop_assert!(!probe.query.unwrap().is_conflict_check);
         let answer = station(2).answer(probe.query.unwrap(), HOLDER);
         let requester = address.is_ipv4().then(|| station(1).ipv4.into());
         for (frame, proxied_to) in [(answer, requester), (station(2).announcement(address, HOLDER, None), None)] {
@@ -223,7 +223,7 @@ proptest! {
                 election.set_address(*address, Setup { links: vec![1], ..Setup::default() }, 0);
             }
             election.hear_heartbeat(1, neighbour(1), read, 0);
-            prop_assert!(election.advance(10).notices.is_empty());
+            prop_assert!(election.advance(10).outgoing_frames.is_empty());
         }
     }
 
@@ -245,7 +245,7 @@ proptest! {
     }
 
     #[test]
-    fn a_forwarded_packet_is_malformed(heartbeat in heartbeats(), hops in 0..255_u8) {
+    fn read_rejects_a_packet_that_has_crossed_a_router(heartbeat in heartbeats(), hops in 0..255_u8) {
         let (mut heartbeat, mut probe) = (station(1).heartbeat(&heartbeat), station(1).probe("fd00::1".parse().unwrap(), None));
         (heartbeat[22], probe[21]) = (hops, hops);
         prop_assert_eq!([station(2).read(&heartbeat), station(2).read(&probe)], [Err(Malformed), Err(Malformed)]);

@@ -237,7 +237,7 @@ mod tests {
     #[case("30080-icmp", None)]
     #[case("web", None)]
     #[case("", None)]
-    fn a_port_has_one_name(#[case] name: &str, #[case] port: Option<u16>) {
+    fn port_of_accepts_only_canonical_names(#[case] name: &str, #[case] port: Option<u16>) {
         assert_eq!(port_of(name), port);
         assert_eq!(name_errors(name).is_empty(), port.is_some());
     }
@@ -267,7 +267,7 @@ mod tests {
     #[case(PortParent { resource: String::new(), ..PortParent::service("a", "b") }, "spec.parentRef.resource")]
     #[case(PortParent::service("a", ""), "spec.parentRef.name")]
     #[case(PortParent::service("a", "b/c"), "spec.parentRef.name")]
-    fn parents(#[case] parent: PortParent, #[case] field: &str) {
+    fn create_rejects_an_invalid_parent(#[case] parent: PortParent, #[case] field: &str) {
         let errors = validate_create(&port("30080", parent));
         assert_eq!(errors.iter().map(|e| e.field.as_str()).collect::<Vec<_>>(), [field]);
     }

@@ -201,7 +201,12 @@ mod tests {
     #[case(-1, 10, Some(-1), &["firstPort", "lowerBand"])]
     #[case(30001, 30000, None, &["lastPort"])]
     #[case(30000, 30009, Some(11), &["lowerBand"])]
-    fn creates(#[case] first: i32, #[case] last: i32, #[case] band: Option<i32>, #[case] fields: &[&str]) {
+    fn create_validates_the_ports_and_the_lower_band(
+        #[case] first: i32,
+        #[case] last: i32,
+        #[case] band: Option<i32>,
+        #[case] fields: &[&str],
+    ) {
         let errors = validate_create(&range(first, last, band));
         let found: Vec<_> = errors.iter().map(|e| e.field.trim_start_matches("spec.")).collect();
         assert_eq!(found, fields);

@@ -345,7 +345,7 @@ mod tests {
     #[case(json!({"addresses": ["10.0.0.0/8"], "reservations": [{"namespace": "a", "name": "b"}]}), &["spec.reservations[0]"])]
     #[case(json!({"addresses": ["10.0.0.0/8"], "reservations": [{"address": "10.0.0.300", "namespace": "a", "name": ""}]}), &["spec.reservations[0].address", "spec.reservations[0].name"])]
     #[case(json!({"addresses": ["10.0.0.0/8"], "serviceSelector": {"matchExpressions": [{"key": "a", "operator": "Like"}]}}), &["spec.serviceSelector"])]
-    fn rules(#[case] spec: Value, #[case] fields: &[&str]) {
+    fn create_and_update_report_invalid_fields(#[case] spec: Value, #[case] fields: &[&str]) {
         let new = pool(spec);
         let found: Vec<_> = validate_create(&new).into_iter().map(|e| e.field).collect();
         assert_eq!(found, fields);

@@ -205,7 +205,7 @@ mod tests {
         not_supported("p", "X", &["A", "B"]),
         "p: Unsupported value: \"X\": supported values: \"A\", \"B\""
     )]
-    fn messages(#[case] error: FieldError, #[case] expected: &str) {
+    fn errors_are_displayed_with_upstream_messages(#[case] error: FieldError, #[case] expected: &str) {
         assert_eq!(error.to_string(), expected);
     }
 

@@ -161,7 +161,7 @@ mod tests {
     #[case("tier>1", false)]
     #[case("in=x", false)]
     #[case("tier in (,web)", true)]
-    fn matching(#[case] text: &str, #[case] expected: bool) {
+    fn a_selector_matches_if_all_requirements_hold(#[case] text: &str, #[case] expected: bool) {
         let labels = labels(&[("tier", "web"), ("n", "5"), ("empty", "")]);
         let selector = Selector::parse(text).unwrap();
         assert_eq!(selector.matches(&labels), expected);
@@ -183,7 +183,7 @@ mod tests {
     #[case("In", &[], Err(SelectorError::NoValues("tier".into())))]
     #[case("Exists", &["web"], Err(SelectorError::Values("tier".into())))]
     #[case("Like", &["web"], Err(SelectorError::Operator("Like".into())))]
-    fn expressions(
+    fn from_label_selector_converts_or_rejects_match_expressions(
         #[case] operator: &str,
         #[case] values: &[&str],
         #[case] expected: Result<bool, SelectorError>,

@@ -91,10 +91,10 @@ impl<'a> Parser<'a> {
         let (key, negated) = self.key()?;
         let ends_here = matches!(self.peek(), Token::End | Token::Comma);
         if negated {
-            return build(key, &[], |_| Ok(Operator::DoesNotExist));
+            return build_requirement(key, &[], |_| Ok(Operator::DoesNotExist));
         }
         if ends_here {
-            return build(key, &[], |_| Ok(Operator::Exists));
+            return build_requirement(key, &[], |_| Ok(Operator::Exists));
         }
         let operator = self.next_raw();
         let values = match operator {
@@ -107,10 +107,10 @@ impl<'a> Parser<'a> {
             }
         };
         let list: Vec<String> = values.iter().cloned().collect();
-        build(key, &list, |list| match operator {
+        build_requirement(key, &list, |list| match operator {
             Token::NotIn | Token::NotEquals => Ok(Operator::NotIn(values)),
-            Token::Greater => bound(list).map(Operator::GreaterThan),
-            Token::Less => bound(list).map(Operator::LessThan),
+            Token::Greater => parse_integer_bound(list).map(Operator::GreaterThan),
+            Token::Less => parse_integer_bound(list).map(Operator::LessThan),
             _ => Ok(Operator::In(values)),
         })
     }
@@ -204,7 +204,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn bound(values: &[String]) -> Result<i64, FieldErrors> {
+fn parse_integer_bound(values: &[String]) -> Result<i64, FieldErrors> {
     let value = values.first().map_or("", String::as_str);
     value.parse().map_err(|_| {
         vec![invalid("values[0]", value, "for 'Gt', 'Lt' operators, the value must be an integer")].into()
@@ -212,7 +212,7 @@ fn bound(values: &[String]) -> Result<i64, FieldErrors> {
 }
 
 /// Validates the values and builds the requirement.
-fn build(
+fn build_requirement(
     key: &str,
     values: &[String],
     operator: impl FnOnce(&[String]) -> Result<Operator, FieldErrors>,
@@ -257,12 +257,12 @@ mod tests {
         "n>x",
         "unable to parse requirement: values[0]: Invalid value: \"x\": for 'Gt', 'Lt' operators, the value must be an integer"
     )]
-    fn messages(#[case] text: &str, #[case] expected: &str) {
+    fn parse_errors_have_upstream_messages(#[case] text: &str, #[case] expected: &str) {
         assert_eq!(parse(text).unwrap_err().to_string(), expected);
     }
 
     #[test]
-    fn malformed_keys_and_values_are_named() {
+    fn parse_errors_quote_the_malformed_key_or_value() {
         let message = parse("a/b/c").unwrap_err().to_string();
         assert!(
             message.starts_with(

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::finalizers::validate_no_new_finalizers;
 use super::managed_fields::validate_managed_fields;
 use super::owners::validate_owner_references;
-use super::{IMMUTABLE, text, validate_annotations, validate_labels};
+use super::{IMMUTABLE, str_or_empty, validate_annotations, validate_labels};
 use crate::errors::{BadValue, FieldErrors, Path, invalid};
 
 /// Validates the changes that an update makes, and validates the labels, annotations, owners and managed fields again.
@@ -15,7 +15,7 @@ pub(super) fn validate_change(new: &ObjectMeta, old: &ObjectMeta) -> FieldErrors
     if old.deletion_timestamp.is_some() {
         errors.extend(validate_no_new_finalizers(new, old, &path));
     }
-    if text(new.resource_version.as_ref()).is_empty() {
+    if str_or_empty(new.resource_version.as_ref()).is_empty() {
         errors.push(invalid(path.child("resourceVersion"), "", "must be specified for an update"));
     }
     if new.generation.unwrap_or(0) < old.generation.unwrap_or(0) {
@@ -40,8 +40,8 @@ fn validate_immutable_meta(new: &ObjectMeta, old: &ObjectMeta, path: &Path) -> F
         ("namespace", &new.namespace, &old.namespace),
         ("uid", &new.uid, &old.uid),
     ] {
-        if text(new.as_ref()) != text(old.as_ref()) {
-            errors.push(invalid(path.child(field), text(new.as_ref()), IMMUTABLE));
+        if str_or_empty(new.as_ref()) != str_or_empty(old.as_ref()) {
+            errors.push(invalid(path.child(field), str_or_empty(new.as_ref()), IMMUTABLE));
         }
     }
     for (field, new, old) in [

@@ -38,21 +38,21 @@ pub(super) fn validate_finalizers(meta: &ObjectMeta, path: &Path) -> FieldErrors
 pub(super) fn validate_finalizer_names(meta: &ObjectMeta, path: &Path) -> FieldErrors {
     let path = path.child("finalizers");
     let names = meta.finalizers.iter().flatten().enumerate();
-    names.filter_map(|(i, name)| nonstandard(name, path.index(i))).collect()
+    names.filter_map(|(i, name)| nonstandard_name_error(name, path.index(i))).collect()
 }
 
-fn nonstandard(name: &str, path: Path) -> Option<FieldError> {
+fn nonstandard_name_error(name: &str, path: Path) -> Option<FieldError> {
     let standard = [FINALIZER_KUBERNETES, FINALIZER_ORPHAN, FINALIZER_FOREGROUND];
-    let fits = name.contains('/') || standard.contains(&name);
-    let why = "name is neither a standard finalizer name nor is it fully qualified";
-    (!fits).then(|| invalid(path, name, why))
+    let is_allowed = name.contains('/') || standard.contains(&name);
+    let detail = "name is neither a standard finalizer name nor is it fully qualified";
+    (!is_allowed).then(|| invalid(path, name, detail))
 }
 
 /// Validates one name in a kind's own list of finalizers at `path`, such as a namespace's `spec.finalizers`.
 pub fn validate_finalizer_name(name: &str, path: &Path) -> FieldErrors {
     let mut errors: FieldErrors =
         names::qualified_name(name).into_iter().map(|fault| invalid(path, name, fault)).collect();
-    errors.extend(nonstandard(name, path.clone()));
+    errors.extend(nonstandard_name_error(name, path.clone()));
     errors
 }
 

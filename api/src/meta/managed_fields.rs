@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta};
 
-use super::text;
+use super::str_or_empty;
 use crate::bad_value::go_quote;
 use crate::errors::{BadValue, FieldErrors, Path, invalid, too_long};
 
@@ -43,7 +43,7 @@ pub(super) fn validate_managed_fields(meta: &ObjectMeta, path: &Path) -> FieldEr
 
 fn validate_managed_fields_entry(entry: &ManagedFieldsEntry, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    let operation = text(entry.operation.as_ref());
+    let operation = str_or_empty(entry.operation.as_ref());
     if operation != "Apply" && operation != "Update" {
         errors.push(invalid(
             path.child("operation"),
@@ -51,13 +51,13 @@ fn validate_managed_fields_entry(entry: &ManagedFieldsEntry, path: &Path) -> Fie
             "must be `Apply` or `Update`",
         ));
     }
-    let fields_type = text(entry.fields_type.as_ref());
+    let fields_type = str_or_empty(entry.fields_type.as_ref());
     if !fields_type.is_empty() && fields_type != "FieldsV1" {
         errors.push(invalid(path.child("fieldsType"), fields_type, "must be `FieldsV1`"));
     }
-    let manager = text(entry.manager.as_ref());
+    let manager = str_or_empty(entry.manager.as_ref());
     errors.extend(validate_field_manager(manager, &path.child("manager")));
-    if text(entry.subresource.as_ref()).len() > SUBRESOURCE_LENGTH {
+    if str_or_empty(entry.subresource.as_ref()).len() > SUBRESOURCE_LENGTH {
         errors.push(too_long(path.child("subresource"), SUBRESOURCE_LENGTH));
     }
     errors

@@ -54,7 +54,7 @@ impl Naming {
         Self { rule: names::dns_label, prefix_may_end_with_dash: true, namespaced: false };
 }
 
-fn text(field: Option<&String>) -> &str {
+fn str_or_empty(field: Option<&String>) -> &str {
     field.map_or("", String::as_str)
 }
 
@@ -80,10 +80,10 @@ pub fn prepare_create(meta: &mut ObjectMeta) {
 pub fn prepare_update(new: &mut ObjectMeta, old: &ObjectMeta) {
     new.generation = old.generation;
     new.self_link = None;
-    if text(new.uid.as_ref()).is_empty() {
+    if str_or_empty(new.uid.as_ref()).is_empty() {
         new.uid.clone_from(&old.uid);
     }
-    if text(new.resource_version.as_ref()).is_empty() {
+    if str_or_empty(new.resource_version.as_ref()).is_empty() {
         new.resource_version.clone_from(&old.resource_version);
     }
     if old.creation_timestamp.is_some() {
@@ -132,7 +132,7 @@ fn validate_any_object_meta(meta: &ObjectMeta, naming: Naming) -> FieldErrors {
 
 fn validate_naming(meta: &ObjectMeta, naming: Naming, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    let generate_name = text(meta.generate_name.as_ref());
+    let generate_name = str_or_empty(meta.generate_name.as_ref());
     if !generate_name.is_empty() {
         let checked = if naming.prefix_may_end_with_dash {
             names::without_trailing_dash(generate_name)
@@ -144,7 +144,7 @@ fn validate_naming(meta: &ObjectMeta, naming: Naming, path: &Path) -> FieldError
             errors.push(invalid(&field, generate_name, fault));
         }
     }
-    let name = text(meta.name.as_ref());
+    let name = str_or_empty(meta.name.as_ref());
     let field = path.child("name");
     if name.is_empty() {
         errors.push(required(&field, "name or generateName is required"));
@@ -153,7 +153,7 @@ fn validate_naming(meta: &ObjectMeta, naming: Naming, path: &Path) -> FieldError
             errors.push(invalid(&field, name, fault));
         }
     }
-    let namespace = text(meta.namespace.as_ref());
+    let namespace = str_or_empty(meta.namespace.as_ref());
     let field = path.child("namespace");
     match (naming.namespaced, namespace.is_empty()) {
         (true, true) => errors.push(required(&field, "")),
@@ -291,7 +291,7 @@ mod tests {
     #[case("noslash", 1)]
     #[case("bad name", 2)]
     #[case("a/b/c", 1)]
-    fn finalizers(#[case] name: &str, #[case] count: usize) {
+    fn finalizer_names_must_be_standard_or_qualified(#[case] name: &str, #[case] count: usize) {
         let mut meta = named("a");
         meta.finalizers = Some(vec![name.to_owned()]);
         let errors = validate_object_meta(&meta, Naming::SUBDOMAIN);
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_label_of_an_update_has_a_cause_per_check() {
+    fn update_reports_an_invalid_label_once_for_each_check() {
         let old = named("a");
         let mut new = named("a");
         new.labels = Some([("k".to_owned(), "-".to_owned())].into());

@@ -9,7 +9,7 @@ use crate::errors::{BadValue, FieldErrors, Path, invalid};
 /// A reference with its fields in the order that upstream prints.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Printed<'a> {
+struct PrintedReference<'a> {
     api_version: &'a str,
     kind: &'a str,
     name: &'a str,
@@ -20,7 +20,7 @@ struct Printed<'a> {
     block_owner_deletion: Option<bool>,
 }
 
-impl<'a> Printed<'a> {
+impl<'a> PrintedReference<'a> {
     fn of(reference: &'a OwnerReference) -> Self {
         Self {
             api_version: &reference.api_version,
@@ -38,7 +38,7 @@ pub(super) fn validate_owner_references(meta: &ObjectMeta, path: &Path) -> Field
     let references = meta.owner_references.as_deref().unwrap_or_default();
     let mut errors = FieldErrors::new();
     let mut first_controller: Option<String> = None;
-    let mut all: Option<BadValue> = None;
+    let mut printed_references: Option<BadValue> = None;
     for reference in references {
         if errors.is_cut() {
             break;
@@ -50,12 +50,12 @@ pub(super) fn validate_owner_references(meta: &ObjectMeta, path: &Path) -> Field
         let controller = cut_owned(format!("{}/{}", reference.kind, reference.name));
         match &first_controller {
             Some(first) => {
-                let all = all.get_or_insert_with(|| {
-                    BadValue::json(&references.iter().map(Printed::of).collect::<Vec<_>>())
+                let printed_references = printed_references.get_or_insert_with(|| {
+                    BadValue::json(&references.iter().map(PrintedReference::of).collect::<Vec<_>>())
                 });
                 errors.push(invalid(
                     &path,
-                    all.clone(),
+                    printed_references.clone(),
                     format!(
                         "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {controller}"
                     ),
@@ -90,7 +90,7 @@ fn validate_owner_reference(reference: &OwnerReference, path: &Path) -> FieldErr
     if group.is_empty() && version == "v1" && reference.kind == "Event" {
         errors.push(invalid(
             path,
-            BadValue::json(&Printed::of(reference)),
+            BadValue::json(&PrintedReference::of(reference)),
             "/v1, Kind=Event is disallowed from being an owner",
         ));
     }

@@ -6,14 +6,15 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::fields::{
-    CLUSTER, CLUSTER_IP, LOAD_BALANCER, NODE_PORT, external_policy, externally_accessible, text, type_of,
+    CLUSTER, CLUSTER_IP, LOAD_BALANCER, NODE_PORT, external_policy, externally_accessible, str_or_empty,
+    type_of,
 };
 use crate::object::Normalize;
 
 const CLIENT_IP_TIMEOUT_SECONDS: i32 = 10_800;
 
-fn fill(field: &mut Option<String>, value: &str) {
-    if text(field.as_ref()).is_empty() {
+fn set_if_empty(field: &mut Option<String>, value: &str) {
+    if str_or_empty(field.as_ref()).is_empty() {
         *field = Some(value.to_owned());
     }
 }
@@ -25,7 +26,7 @@ pub fn default(service: &mut Service) {
     service.normalize();
     let spec = service.spec.get_or_insert_default();
     default_affinity(spec);
-    fill(&mut spec.type_, CLUSTER_IP);
+    set_if_empty(&mut spec.type_, CLUSTER_IP);
     default_ports(spec);
     default_policies(spec);
     if type_of(spec) == LOAD_BALANCER {
@@ -36,8 +37,8 @@ pub fn default(service: &mut Service) {
 }
 
 fn default_affinity(spec: &mut ServiceSpec) {
-    fill(&mut spec.session_affinity, "None");
-    match text(spec.session_affinity.as_ref()) {
+    set_if_empty(&mut spec.session_affinity, "None");
+    match str_or_empty(spec.session_affinity.as_ref()) {
         "None" => spec.session_affinity_config = None,
         "ClientIP" => {
             let timeout = spec
@@ -57,7 +58,7 @@ fn default_affinity(spec: &mut ServiceSpec) {
 
 fn default_ports(spec: &mut ServiceSpec) {
     for port in spec.ports.iter_mut().flatten() {
-        fill(&mut port.protocol, "TCP");
+        set_if_empty(&mut port.protocol, "TCP");
         let unset = match &port.target_port {
             None | Some(IntOrString::Int(0)) => true,
             Some(IntOrString::String(name)) => name.is_empty(),

@@ -24,27 +24,27 @@ pub fn validate_cluster_ips(service: &Service) -> FieldErrors {
     }
     let path = Path::root("spec");
     let list = path.child("clusterIPs");
-    let mut errors = validate_singular(spec, &list);
+    let mut errors = validate_cluster_ip_matches_list(spec, &list);
     errors.extend(validate_families(spec, &path.child("ipFamilies")));
     if spec.ip_family_policy.is_some() && !POLICIES.contains(&policy(spec)) {
         errors.push(not_supported(path.child("ipFamilyPolicy"), BadValue::named(policy(spec)), &POLICIES));
     }
-    let (bad_ips, ip_errors) = validate_each(spec, &list);
+    let (skip_further_checks, ip_errors) = validate_each_ip(spec, &list);
     errors.extend(ip_errors);
     if cluster_ips(spec).len() > 2 {
         errors.push(invalid(&list, cluster_ips(spec), "may only hold up to 2 values"));
     }
-    if bad_ips {
+    if skip_further_checks {
         return errors;
     }
     if cluster_ips(spec).len() > 1 && !is_dual_stack(cluster_ips(spec)) {
         errors.push(invalid(&list, cluster_ips(spec), "may specify no more than one IP for each IP family"));
     }
-    errors.extend(validate_match(spec, &list));
+    errors.extend(validate_ips_match_families(spec, &list));
     errors
 }
 
-fn validate_singular(spec: &ServiceSpec, list: &Path) -> FieldErrors {
+fn validate_cluster_ip_matches_list(spec: &ServiceSpec, list: &Path) -> FieldErrors {
     let detail = match (cluster_ip(spec), cluster_ips(spec)) {
         ("", []) => return FieldErrors::new(),
         ("", _) => "must be empty when `clusterIP` is not specified",
@@ -70,24 +70,24 @@ fn validate_families(spec: &ServiceSpec, path: &Path) -> FieldErrors {
 }
 
 /// Validates each address separately. The returned flag is true if an address is invalid, so that further checks must be skipped.
-fn validate_each(spec: &ServiceSpec, list: &Path) -> (bool, FieldErrors) {
+fn validate_each_ip(spec: &ServiceSpec, list: &Path) -> (bool, FieldErrors) {
     let ips = cluster_ips(spec);
-    let mut bad = false;
+    let mut has_invalid_ip = false;
     let mut errors = FieldErrors::new();
     for (i, ip) in ips.iter().enumerate() {
         if i == 0 && ip == CLUSTER_IP_NONE {
             if ips.len() > 1 {
-                bad = true;
+                has_invalid_ip = true;
                 errors.push(invalid(list, ips, "'None' must be the first and only value"));
             }
             continue;
         }
         for fault in ip_faults(ip) {
-            bad = true;
+            has_invalid_ip = true;
             errors.push(invalid(list.index(i), ip, fault));
         }
     }
-    (bad, errors)
+    (has_invalid_ip, errors)
 }
 
 fn family_of(ip: &str) -> Option<Family> {
@@ -100,7 +100,7 @@ fn is_dual_stack(ips: &[String]) -> bool {
     families.len() == 2
 }
 
-fn validate_match(spec: &ServiceSpec, list: &Path) -> FieldErrors {
+fn validate_ips_match_families(spec: &ServiceSpec, list: &Path) -> FieldErrors {
     if is_headless(spec) {
         return FieldErrors::new();
     }
@@ -136,7 +136,7 @@ mod tests {
     #[case(json!({"clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1", "None"]}), &["spec.clusterIPs[1]: Invalid value: \"None\": must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"])]
     #[case(json!({"type": "ExternalName", "clusterIPs": ["x"]}), &[])]
     #[case(json!({"clusterIP": "None", "clusterIPs": ["None"], "ipFamilies": ["IPv4", "IPv6"]}), &[])]
-    fn linked_fields(#[case] spec: Value, #[case] expected: &[&str]) {
+    fn cluster_ip_fields_must_agree_with_each_other(#[case] spec: Value, #[case] expected: &[&str]) {
         let service: Service = serde_json::from_value(json!({"spec": spec})).unwrap();
         let found: Vec<_> = validate_cluster_ips(&service).iter().map(ToString::to_string).collect();
         assert_eq!(found, expected);

@@ -40,18 +40,18 @@ pub fn spec_of(service: &Service) -> &ServiceSpec {
     service.spec.as_ref().unwrap_or(&EMPTY)
 }
 
-pub(crate) fn text(field: Option<&String>) -> &str {
+pub(crate) fn str_or_empty(field: Option<&String>) -> &str {
     field.map_or("", String::as_str)
 }
 
 /// Returns the Service's type, or `""` if it has not been defaulted yet.
 pub fn type_of(spec: &ServiceSpec) -> &str {
-    text(spec.type_.as_ref())
+    str_or_empty(spec.type_.as_ref())
 }
 
 /// `clusterIP`, `""` when unset.
 pub fn cluster_ip(spec: &ServiceSpec) -> &str {
-    text(spec.cluster_ip.as_ref())
+    str_or_empty(spec.cluster_ip.as_ref())
 }
 
 /// `clusterIPs`.
@@ -77,7 +77,7 @@ pub fn families(spec: &ServiceSpec) -> &[String] {
 
 /// `ipFamilyPolicy`, `""` when unset.
 pub fn policy(spec: &ServiceSpec) -> &str {
-    text(spec.ip_family_policy.as_ref())
+    str_or_empty(spec.ip_family_policy.as_ref())
 }
 
 /// `ports`.
@@ -87,7 +87,7 @@ pub fn ports(spec: &ServiceSpec) -> &[ServicePort] {
 
 /// Returns a port's protocol, or `""` if it has not been defaulted yet.
 pub fn protocol(port: &ServicePort) -> &str {
-    text(port.protocol.as_ref())
+    str_or_empty(port.protocol.as_ref())
 }
 
 pub(crate) fn node_port(port: &ServicePort) -> i32 {
@@ -99,7 +99,7 @@ pub(crate) fn health_check_port(spec: &ServiceSpec) -> i32 {
 }
 
 pub(crate) fn external_policy(spec: &ServiceSpec) -> &str {
-    text(spec.external_traffic_policy.as_ref())
+    str_or_empty(spec.external_traffic_policy.as_ref())
 }
 
 /// Whether `clusterIPs` is exactly `["None"]`.

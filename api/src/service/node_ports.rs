@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 
-use super::fields::{node_port, ports, protocol, text};
+use super::fields::{node_port, ports, protocol, str_or_empty};
 
 /// Gives each port that has no node port the node port that it had in the old Service. Old and new ports are matched by name first, and
 /// then by number and protocol.
@@ -17,27 +17,28 @@ pub fn carry_over_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
         return;
     };
     let old_ports = ports(old);
-    let mut written: BTreeSet<i32> = new_ports.iter().map(node_port).collect();
-    written.remove(&0);
-    let mut given: HashSet<(i32, String)> = HashSet::new();
-    let mut taken = vec![false; old_ports.len()];
+    let mut explicit_node_ports: BTreeSet<i32> = new_ports.iter().map(node_port).collect();
+    explicit_node_ports.remove(&0);
+    let mut carried_over: HashSet<(i32, String)> = HashSet::new();
+    let mut is_old_port_used = vec![false; old_ports.len()];
 
-    for identity in [name_and_number, name_only, number_only] {
+    for match_key in [name_and_number, name_only, number_only] {
         // A node port that the update specifies explicitly is not a candidate for any other port.
-        let mut candidates: HashMap<Identity, Vec<usize>> = HashMap::new();
+        let mut candidates: HashMap<MatchKey, Vec<usize>> = HashMap::new();
         for (i, old) in old_ports.iter().enumerate() {
-            if !taken[i] && node_port(old) != 0 && !written.contains(&node_port(old)) {
-                candidates.entry(identity(old)).or_default().push(i);
+            if !is_old_port_used[i] && node_port(old) != 0 && !explicit_node_ports.contains(&node_port(old)) {
+                candidates.entry(match_key(old)).or_default().push(i);
             }
         }
         for port in new_ports.iter_mut().filter(|p| node_port(p) == 0) {
-            let same = candidates.get(&identity(port)).map_or(&[][..], Vec::as_slice);
-            let free = |i: &&usize| {
-                !taken[**i] && !given.contains(&(node_port(&old_ports[**i]), protocol(port).to_owned()))
+            let same = candidates.get(&match_key(port)).map_or(&[][..], Vec::as_slice);
+            let is_available = |i: &&usize| {
+                !is_old_port_used[**i]
+                    && !carried_over.contains(&(node_port(&old_ports[**i]), protocol(port).to_owned()))
             };
-            if let Some(i) = same.iter().find(free) {
-                taken[*i] = true;
-                given.insert((node_port(&old_ports[*i]), protocol(port).to_owned()));
+            if let Some(i) = same.iter().find(is_available) {
+                is_old_port_used[*i] = true;
+                carried_over.insert((node_port(&old_ports[*i]), protocol(port).to_owned()));
                 port.node_port = old_ports[*i].node_port;
             }
         }
@@ -45,17 +46,17 @@ pub fn carry_over_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
 }
 
 /// The key by which an old and a new port are matched: the name, the number and protocol, or both.
-type Identity = (Option<String>, Option<(i32, String)>);
+type MatchKey = (Option<String>, Option<(i32, String)>);
 
-fn name_and_number(port: &ServicePort) -> Identity {
+fn name_and_number(port: &ServicePort) -> MatchKey {
     (name_only(port).0, number_only(port).1)
 }
 
-fn name_only(port: &ServicePort) -> Identity {
-    (Some(text(port.name.as_ref()).to_owned()), None)
+fn name_only(port: &ServicePort) -> MatchKey {
+    (Some(str_or_empty(port.name.as_ref()).to_owned()), None)
 }
 
-fn number_only(port: &ServicePort) -> Identity {
+fn number_only(port: &ServicePort) -> MatchKey {
     (None, Some((port.port, protocol(port).to_owned())))
 }
 
@@ -128,14 +129,14 @@ mod tests {
             let mut after = new;
             carry_over_node_ports(&mut after, &old);
             let known: Vec<i32> = node_ports(&old);
-            let mut given = BTreeSet::new();
+            let mut carried_over = BTreeSet::new();
             for (b, a) in ports(&before).iter().zip(ports(&after)) {
                 if node_port(b) != 0 {
                     prop_assert_eq!(node_port(b), node_port(a));
                 } else if node_port(a) != 0 {
                     prop_assert!(known.contains(&node_port(a)));
                     prop_assert!(!node_ports(&before).contains(&node_port(a)));
-                    prop_assert!(given.insert((node_port(a), protocol(a).to_owned())));
+                    prop_assert!(carried_over.insert((node_port(a), protocol(a).to_owned())));
                 }
             }
         }

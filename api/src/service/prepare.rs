@@ -58,8 +58,8 @@ pub fn carry_over(new: &mut Service, old: &Service) {
             new.cluster_ips.clone_from(&old.cluster_ips);
         }
     }
-    match_cluster_ips(new, old);
-    if needs_node_port(old) && gets_node_ports(new) {
+    sync_cluster_ips(new, old);
+    if needs_node_port(old) && allocates_node_ports(new) {
         carry_over_node_ports(new, old);
     }
     if needs_health_check(old) && needs_health_check(new) && health_check_port(new) == 0 {
@@ -69,14 +69,14 @@ pub fn carry_over(new: &mut Service, old: &Service) {
 
 /// Whether a node port is allocated for each port that does not specify a node port. If not, an update that omits a node port releases that
 /// node port.
-fn gets_node_ports(spec: &ServiceSpec) -> bool {
+fn allocates_node_ports(spec: &ServiceSpec) -> bool {
     let switched_off =
         type_of(spec) == LOAD_BALANCER && spec.allocate_load_balancer_node_ports == Some(false);
     needs_node_port(spec) && !switched_off
 }
 
 /// Updates `clusterIPs` to match `clusterIP` if the update changed only `clusterIP`, because old clients do not know `clusterIPs`.
-fn match_cluster_ips(new: &mut ServiceSpec, old: &ServiceSpec) {
+fn sync_cluster_ips(new: &mut ServiceSpec, old: &ServiceSpec) {
     if !cluster_ips(old).is_empty() && cluster_ips(new).is_empty() && cluster_ip(old) == cluster_ip(new) {
         new.cluster_ips.clone_from(&old.cluster_ips);
     }
@@ -142,8 +142,8 @@ fn drop_cluster_ips(new: &mut ServiceSpec, old: &ServiceSpec) {
 }
 
 fn adds_no_node_port(new: &ServiceSpec, old: &ServiceSpec) -> bool {
-    let had: HashSet<i32> = ports(old).iter().map(node_port).collect();
-    ports(new).iter().map(node_port).filter(|n| *n != 0).all(|n| had.contains(&n))
+    let old_node_ports: HashSet<i32> = ports(old).iter().map(node_port).collect();
+    ports(new).iter().map(node_port).filter(|n| *n != 0).all(|n| old_node_ports.contains(&n))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Service};
 
-use super::fields::{LOAD_BALANCER, spec_of, text, type_of};
+use super::fields::{LOAD_BALANCER, spec_of, str_or_empty, type_of};
 use crate::address::{ip_warnings, parse_lenient, validate_ip};
 use crate::errors::{BadValue, FieldErrors, Path, forbidden, invalid, not_supported, required};
 use crate::meta;
@@ -36,7 +36,7 @@ pub fn validate_load_balancer_status(
 }
 
 fn validate_ingress(entry: &LoadBalancerIngress, path: &Path) -> FieldErrors {
-    let ip = text(entry.ip.as_ref());
+    let ip = str_or_empty(entry.ip.as_ref());
     let mut errors = FieldErrors::new();
     if !ip.is_empty() {
         errors.extend(validate_ip(&path.child("ip"), ip));
@@ -54,7 +54,7 @@ fn validate_ingress(entry: &LoadBalancerIngress, path: &Path) -> FieldErrors {
         }
         _ => {}
     }
-    let hostname = text(entry.hostname.as_ref());
+    let hostname = str_or_empty(entry.hostname.as_ref());
     if !hostname.is_empty() {
         let field = path.child("hostname");
         for fault in names::dns_subdomain(hostname) {
@@ -76,7 +76,7 @@ pub fn status_warnings(new: &Service) -> Vec<String> {
         .flat_map(|lb| lb.ingress.iter().flatten())
         .enumerate()
         .filter(|(_, entry)| entry.ip.is_some())
-        .flat_map(|(i, entry)| ip_warnings(&path.index(i), text(entry.ip.as_ref())))
+        .flat_map(|(i, entry)| ip_warnings(&path.index(i), str_or_empty(entry.ip.as_ref())))
         .collect()
 }
 
@@ -96,7 +96,10 @@ mod tests {
         "i[0].ipMode: Unsupported value: \"Odd\": supported values: \"Proxy\", \"VIP\"",
     ])]
     #[case(json!({}), &[])]
-    fn entries(#[case] entry: Value, #[case] expected: &[&str]) {
+    fn status_validation_checks_the_ip_and_ip_mode_of_an_ingress(
+        #[case] entry: Value,
+        #[case] expected: &[&str],
+    ) {
         let status: LoadBalancerStatus = serde_json::from_value(json!({"ingress": [entry]})).unwrap();
         let errors = validate_load_balancer_status(&status, true, &Path::root("x"));
         let found: Vec<_> = errors.iter().map(|e| e.to_string().replacen("x.ingress", "i", 1)).collect();

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use super::fields::{
     CLUSTER, CLUSTER_IP, EXTERNAL_NAME, LOAD_BALANCER, LOCAL, NODE_PORT, cluster_ips, external_policy,
     externally_accessible, families, health_check_port, is_headless, needs_health_check, ports, spec_of,
-    text, type_of,
+    str_or_empty, type_of,
 };
 use super::validate_cluster_ips;
 use super::validate_ports::{validate_duplicates, validate_ports};
@@ -22,19 +22,19 @@ const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
 pub(super) const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
-pub(super) const ONCE_SET: &str = "may not change once set";
+pub(super) const MAY_NOT_CHANGE: &str = "may not change once set";
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
 
 /// Validates a Service that is being created. The Service must already be defaulted and prepared, and its addresses and ports must already
 /// be allocated.
 pub fn validate_create(service: &Service) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&service.metadata, Naming::LABEL);
-    errors.extend(validate_content(service));
+    errors.extend(validate_except_metadata(service));
     errors
 }
 
 /// Validates everything except the metadata, which a create and an update validate differently.
-pub(super) fn validate_content(service: &Service) -> FieldErrors {
+pub(super) fn validate_except_metadata(service: &Service) -> FieldErrors {
     let spec = spec_of(service);
     let path = Path::root("spec");
     let mut errors = validate_topology(service);
@@ -97,7 +97,7 @@ fn validate_external_name(spec: &ServiceSpec, path: &Path) -> FieldErrors {
             errors.push(forbidden(path.child(field), "may not be set for ExternalName services"));
         }
     }
-    let name = text(spec.external_name.as_ref());
+    let name = str_or_empty(spec.external_name.as_ref());
     let name = name.strip_suffix('.').unwrap_or(name);
     let field = path.child("externalName");
     if name.is_empty() {
@@ -112,7 +112,7 @@ fn validate_external_name(spec: &ServiceSpec, path: &Path) -> FieldErrors {
 
 fn validate_affinity(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    let affinity = text(spec.session_affinity.as_ref());
+    let affinity = str_or_empty(spec.session_affinity.as_ref());
     let field = path.child("sessionAffinity");
     if affinity.is_empty() {
         errors.push(required(&field, ""));
@@ -284,7 +284,7 @@ pub(super) fn validate_load_balancer_class(new: &ServiceSpec, old: Option<&Servi
         && type_of(old) == LOAD_BALANCER
         && old.load_balancer_class.as_ref() != class
     {
-        errors.push(invalid(&path, class, ONCE_SET));
+        errors.push(invalid(&path, class, MAY_NOT_CHANGE));
     }
     match class {
         Some(class) if is_load_balancer => {
@@ -328,7 +328,7 @@ mod tests {
     #[case(json!({"type": "ExternalName", "externalName": "a.b", "internalTrafficPolicy": "Local"}), &[])]
     #[case(json!({"externalIPs": ["10.01.2.3"], "ports": [{"port": 80}]}), &["spec.externalIPs[0]: Invalid value: \"10.01.2.3\": must not have leading 0s"])]
     #[case(json!({"externalIPs": ["203.0.113.1"], "externalTrafficPolicy": "Any", "ports": [{"port": 80}]}), &["spec.externalTrafficPolicy: Unsupported value: \"Any\": supported values: \"Cluster\", \"Local\""])]
-    fn rules_of_the_spec(#[case] spec: Value, #[case] expected: &[&str]) {
+    fn create_reports_invalid_spec_fields(#[case] spec: Value, #[case] expected: &[&str]) {
         assert_eq!(spec_errors(spec), expected);
     }
 

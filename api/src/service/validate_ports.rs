@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Serialize;
 
-use super::fields::{CLUSTER_IP, node_port, ports, protocol, spec_of, text, type_of};
+use super::fields::{CLUSTER_IP, node_port, ports, protocol, spec_of, str_or_empty, type_of};
 use crate::errors::{
     BadValue, FieldErrors, Path, duplicate, forbidden, invalid, not_supported, required, too_many,
 };
@@ -45,7 +45,7 @@ fn validate_name<'a>(
     names: &mut BTreeSet<&'a str>,
     path: &Path,
 ) -> FieldErrors {
-    let name = text(port.name.as_ref());
+    let name = str_or_empty(port.name.as_ref());
     let field = path.child("name");
     if name.is_empty() {
         return if needed { vec![required(&field, "")].into() } else { FieldErrors::new() };

@@ -6,7 +6,7 @@ use super::fields::{
     EXTERNAL_NAME, SINGLE_STACK, cluster_ips, families, health_check_port, is_headless, needs_health_check,
     policy, spec_of, type_of,
 };
-use super::validate::{ONCE_SET, validate_content, validate_load_balancer_class};
+use super::validate::{MAY_NOT_CHANGE, validate_except_metadata, validate_load_balancer_class};
 use crate::errors::{BadValue, FieldErrors, Path, forbidden, invalid};
 use crate::meta;
 
@@ -19,7 +19,7 @@ pub fn validate_update(new: &Service, old: &Service) -> FieldErrors {
     errors.extend(validate_family_change(spec, old_spec));
     errors.extend(validate_load_balancer_class(spec, Some(old_spec)));
     errors.extend(validate_health_check_port_change(spec, old_spec));
-    errors.extend(validate_content(new));
+    errors.extend(validate_except_metadata(new));
     errors
 }
 
@@ -67,7 +67,7 @@ fn validate_cluster_ip_change(new: &ServiceSpec, old: &ServiceSpec) -> FieldErro
     let mut errors = FieldErrors::new();
     if ips.len() == old_ips.len() {
         for (i, _) in ips.iter().zip(old_ips).enumerate().filter(|(_, (a, b))| a != b) {
-            errors.push(invalid(path.index(i), ip_list(new), ONCE_SET));
+            errors.push(invalid(path.index(i), ip_list(new), MAY_NOT_CHANGE));
         }
         return errors;
     }
@@ -77,7 +77,7 @@ fn validate_cluster_ip_change(new: &ServiceSpec, old: &ServiceSpec) -> FieldErro
     if let (Some(ip), Some(old_ip)) = (ips.first(), old_ips.first())
         && ip != old_ip
     {
-        errors.push(invalid(path.index(0), ip_list(new), ONCE_SET));
+        errors.push(invalid(path.index(0), ip_list(new), MAY_NOT_CHANGE));
     }
     if old_ips.len() > ips.len() && ips.len() == 1 {
         errors.extend(must_be_single_stack(new, "clusterIP"));
@@ -94,7 +94,7 @@ fn validate_family_change(new: &ServiceSpec, old: &ServiceSpec) -> FieldErrors {
     let mut errors = FieldErrors::new();
     if list.len() == old_list.len() {
         for _ in list.iter().zip(old_list).filter(|(a, b)| a != b) {
-            errors.push(invalid(&first, family_list(new), ONCE_SET));
+            errors.push(invalid(&first, family_list(new), MAY_NOT_CHANGE));
         }
         return errors;
     }
@@ -105,7 +105,7 @@ fn validate_family_change(new: &ServiceSpec, old: &ServiceSpec) -> FieldErrors {
     if let (Some(family), Some(old_family)) = (list.first(), old_list.first())
         && family != old_family
     {
-        errors.push(invalid(&first, ip_list(new), ONCE_SET));
+        errors.push(invalid(&first, ip_list(new), MAY_NOT_CHANGE));
     }
     if released && list.len() == 1 {
         errors.extend(must_be_single_stack(new, "ipFamily"));
@@ -123,7 +123,7 @@ mod tests {
         serde_json::from_value(value).unwrap()
     }
 
-    fn fields(errors: &FieldErrors) -> Vec<String> {
+    fn messages(errors: &FieldErrors) -> Vec<String> {
         errors.iter().map(ToString::to_string).collect()
     }
 
@@ -132,9 +132,12 @@ mod tests {
     #[case::released(json!({"clusterIPs": ["10.0.0.1"], "ipFamilyPolicy": "PreferDualStack"}), &["spec.ipFamilyPolicy: Invalid value: \"PreferDualStack\": must be set to 'SingleStack' when releasing the secondary clusterIP"])]
     #[case::released_single(json!({"clusterIPs": ["10.0.0.1"], "ipFamilyPolicy": "SingleStack"}), &[])]
     #[case::external_name(json!({"type": "ExternalName"}), &[])]
-    fn releasing_addresses(#[case] new: Value, #[case] expected: &[&str]) {
+    fn update_releases_only_the_secondary_cluster_ip_and_only_with_single_stack(
+        #[case] new: Value,
+        #[case] expected: &[&str],
+    ) {
         let old = spec(json!({"clusterIPs": ["10.0.0.1", "fd00::1"], "ipFamilies": ["IPv4", "IPv6"]}));
-        assert_eq!(fields(&validate_cluster_ip_change(&spec(new), &old)), expected);
+        assert_eq!(messages(&validate_cluster_ip_change(&spec(new), &old)), expected);
     }
 
     #[test]
@@ -165,7 +168,7 @@ mod tests {
             });
             service(&json!({"name": "a"}), &spec)
         };
-        let found = fields(&validate_update(&of(30002, "A"), &of(30001, "a")));
+        let found = messages(&validate_update(&of(30002, "A"), &of(30001, "a")));
         assert_eq!(found[0], "spec.healthCheckNodePort: Forbidden: field is immutable");
         assert!(found[1].starts_with("spec.ports[0].name: "), "{found:?}");
         assert_eq!(found.len(), 2);

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 
 use super::fields::{
-    CLUSTER_IP_NONE, EXTERNAL_NAME, cluster_ip, cluster_ips, is_headless, spec_of, text, type_of,
+    CLUSTER_IP_NONE, EXTERNAL_NAME, cluster_ip, cluster_ips, is_headless, spec_of, str_or_empty, type_of,
 };
 use super::status_rules::status_warnings;
 use super::validate::TOPOLOGY_HINTS;
@@ -35,7 +35,7 @@ pub fn warnings(new: &Service, old: Option<&Service>) -> Vec<String> {
     }
     out.extend(address_format_warnings(spec, &path));
     out.extend(type_warnings(spec));
-    if text(spec.traffic_distribution.as_ref()) == "PreferClose" {
+    if str_or_empty(spec.traffic_distribution.as_ref()) == "PreferClose" {
         out.push(
             "spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\"".to_owned(),
         );
@@ -57,9 +57,9 @@ fn cluster_ip_warnings(spec: &ServiceSpec, path: &Path) -> Vec<String> {
 }
 
 fn headless_warnings(spec: &ServiceSpec) -> Vec<String> {
-    let affinity = text(spec.session_affinity.as_ref());
+    let affinity = str_or_empty(spec.session_affinity.as_ref());
     [
-        ("spec.loadBalancerIP", !text(spec.load_balancer_ip.as_ref()).is_empty()),
+        ("spec.loadBalancerIP", !str_or_empty(spec.load_balancer_ip.as_ref()).is_empty()),
         ("spec.externalIPs", !external_ips(spec).is_empty()),
         ("spec.SessionAffinity", affinity != "None"),
     ]
@@ -75,7 +75,7 @@ fn address_format_warnings(spec: &ServiceSpec, path: &Path) -> Vec<String> {
     for (i, ip) in external_ips(spec).iter().enumerate() {
         out.extend(ip_warnings(&field.index(i), ip));
     }
-    let ip = text(spec.load_balancer_ip.as_ref());
+    let ip = str_or_empty(spec.load_balancer_ip.as_ref());
     if !ip.is_empty() {
         out.extend(ip_warnings(&path.child("loadBalancerIP"), ip));
     }
@@ -98,7 +98,7 @@ fn type_warnings(spec: &ServiceSpec) -> Vec<String> {
             );
         }
     }
-    if !is_external_name && !text(spec.external_name.as_ref()).is_empty() {
+    if !is_external_name && !str_or_empty(spec.external_name.as_ref()).is_empty() {
         out.push("spec.externalName is ignored when spec.type is not \"ExternalName\"".to_owned());
     }
     out

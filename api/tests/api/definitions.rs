@@ -41,22 +41,22 @@ fn the_definitions_meet_the_api_servers_requirements() {
         let [version] = &definition.spec.versions[..] else { panic!("{name} has several versions") };
         assert_eq!((version.name.as_str(), version.served, version.storage), (crds::VERSION, true, true));
         let schema = serde_json::to_value(version.schema.as_ref().unwrap()).unwrap();
-        structural(&schema["openAPIV3Schema"], &name);
+        assert_structural(&schema["openAPIV3Schema"], &name);
     }
 }
 
 /// Asserts that a schema is structural: every node has a type, and none uses `$ref` or `oneOf`.
-fn structural(schema: &Value, at: &str) {
+fn assert_structural(schema: &Value, at: &str) {
     assert!(
         schema.get("type").is_some() || schema.get("x-kubernetes-int-or-string").is_some(),
         "{at}: no type"
     );
     assert!(schema.get("$ref").is_none() && schema.get("oneOf").is_none(), "{at}: {schema}");
     for (name, property) in schema["properties"].as_object().into_iter().flatten() {
-        structural(property, &format!("{at}.{name}"));
+        assert_structural(property, &format!("{at}.{name}"));
     }
     if let Some(items) = schema.get("items") {
-        structural(items, &format!("{at}[]"));
+        assert_structural(items, &format!("{at}[]"));
     }
 }
 

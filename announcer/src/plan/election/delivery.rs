@@ -13,7 +13,7 @@ const REPORT_DELAY: Millis = 3000;
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
     /// Whether any node has reported that a forwarded packet arrived.
-    pub(super) is_proven: bool,
+    pub(super) has_confirmed_arrival: bool,
     readings: u8,
     last_reading: Millis,
 }
@@ -23,7 +23,7 @@ impl Delivery {
     ///
     /// Every target node has been heard at the time `heard` or later. `heard` is `None` if one of the targets cannot report arrivals.
     pub(super) fn is_lost(&mut self, has_sent: bool, heard: Option<Millis>, now: Millis) -> bool {
-        let Some(heard) = heard.filter(|_| !self.is_proven) else {
+        let Some(heard) = heard.filter(|_| !self.has_confirmed_arrival) else {
             self.readings = 0;
             return false;
         };
@@ -40,9 +40,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_are_lost_only_if_their_targets_could_have_reported_them() {
-        let is_lost = |is_proven, sends_until, heard: fn(Millis) -> Option<Millis>| {
-            let mut delivery = Delivery { is_proven, ..Delivery::default() };
+    fn packets_count_as_lost_only_if_their_targets_could_have_reported_an_arrival() {
+        let is_lost = |has_confirmed_arrival, sends_until, heard: fn(Millis) -> Option<Millis>| {
+            let mut delivery = Delivery { has_confirmed_arrival, ..Delivery::default() };
             (0..10_000).step_by(500).any(|now| delivery.is_lost(now < sends_until, heard(now), now))
         };
         assert!(is_lost(false, 1500, Some));

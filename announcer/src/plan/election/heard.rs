@@ -22,7 +22,7 @@ impl HeardHosts {
         }
     }
 
-    pub(super) fn on(&self, link: LinkId) -> impl Iterator<Item = Mac> {
+    pub(super) fn hosts_on(&self, link: LinkId) -> impl Iterator<Item = Mac> {
         self.0.keys().filter(move |(heard_on, _)| *heard_on == link).map(|(_, host)| *host)
     }
 }
@@ -42,7 +42,7 @@ mod tests {
             hosts.hear(1, mac(0), number.into());
             hosts.hear(2, mac(number), number.into());
         }
-        assert!(hosts.on(1).eq([mac(0)]));
-        assert!(hosts.on(2).eq((745..1000).map(mac)));
+        assert!(hosts.hosts_on(1).eq([mac(0)]));
+        assert!(hosts.hosts_on(2).eq((745..1000).map(mac)));
     }
 }

@@ -13,7 +13,7 @@ const RETRY: Millis = 250;
 const MAX_MISSES: u8 = 4;
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Check {
+pub(super) struct NeighbourCheck {
     requested: Option<Millis>,
     pub(super) answered: Option<Millis>,
     misses: u8,
@@ -22,14 +22,14 @@ pub(super) struct Check {
 
 /// The ARP or NDP checks of the other nodes' own addresses. All load balancer addresses share these checks.
 #[derive(Debug, Default)]
-pub(super) struct Hops(BTreeMap<(LinkId, IpAddr), Check>);
+pub(super) struct Hops(BTreeMap<(LinkId, IpAddr), NeighbourCheck>);
 
 /// What a node would do with a forwarded packet of a connection that it does not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HopState {
-    Returns,
+    ReturnsPacket,
     /// The node would pass the packet to its proxy instead of returning it, because the node's announcer is not running or cannot forward.
-    Keeps,
+    KeepsPacket,
     /// The node has not been heard since it failed.
     Unconfirmed,
     Gone,
@@ -37,7 +37,7 @@ pub(super) enum HopState {
 
 impl Hops {
     /// Starts or continues a check.
-    pub(super) fn check(&mut self, link: LinkId, address: IpAddr) -> &mut Check {
+    pub(super) fn check(&mut self, link: LinkId, address: IpAddr) -> &mut NeighbourCheck {
         let check = self.0.entry((link, address)).or_default();
         check.is_used = true;
         check
@@ -57,7 +57,7 @@ impl Hops {
     }
 }
 
-impl Check {
+impl NeighbourCheck {
     /// When the last request was sent, if it has had no reply.
     pub(super) fn unanswered(&self) -> Option<Millis> {
         self.requested.filter(|_| self.answered < self.requested)

@@ -6,7 +6,7 @@ use crate::plan::model::LinkId;
 use crate::plan::timers::{Millis, Timers};
 
 /// How long a switch port with carrier may drop all frames. The spanning tree protocol takes up to 50 s.
-const PORT_START: Millis = 60_000;
+const MAX_PORT_START_DELAY: Millis = 60_000;
 
 #[derive(Debug, Default)]
 struct Link {
@@ -17,7 +17,7 @@ struct Link {
     first_heard: Option<Millis>,
     last_heard: Option<Millis>,
     /// When another node or the gateway was last heard. Other frames may come from a guest on this node's own bridge.
-    last_witnessed: Option<Millis>,
+    node_or_gateway_heard: Option<Millis>,
     /// The latest of these times: when the link was opened, when a frame arrived, and when this process resumed after a stall.
     quiet_since: Millis,
     is_silent: bool,
@@ -60,15 +60,15 @@ impl Links {
     }
 
     /// Records that the last frame came from another node or from the gateway.
-    pub(super) fn hear_witness(&mut self, id: LinkId) {
+    pub(super) fn hear_node_or_gateway(&mut self, id: LinkId) {
         self.0.entry(id).and_modify(|link| {
-            link.last_witnessed = link.last_heard;
+            link.node_or_gateway_heard = link.last_heard;
             link.first_heard = link.first_heard.or(link.last_heard);
         });
     }
 
     pub(super) fn hear_gateway(&mut self, id: LinkId) {
-        self.hear_witness(id);
+        self.hear_node_or_gateway(id);
         self.0.entry(id).and_modify(|link| link.has_gateway_answered = true);
     }
 
@@ -83,17 +83,17 @@ impl Links {
     pub(super) fn update(&mut self, timers: Timers, now: Millis) -> bool {
         let mut has_changed = false;
         for link in self.0.values_mut() {
-            let is_silent = now >= link.quiet_since + timers.silence();
+            let is_silent = now >= link.quiet_since + timers.silence_timeout();
             has_changed |= std::mem::replace(&mut link.is_silent, is_silent) != is_silent;
         }
         has_changed
     }
 
     /// Returns the links whose gateway should be probed now, to distinguish an idle link from a link on which nothing can arrive.
-    pub(super) fn take_quiet(&mut self, timers: Timers, now: Millis) -> Vec<LinkId> {
+    pub(super) fn take_due_gateway_probes(&mut self, timers: Timers, now: Millis) -> Vec<LinkId> {
         let mut quiet = Vec::new();
         for (id, link) in &mut self.0 {
-            if now >= link.quiet_since + timers.silence() / 3
+            if now >= link.quiet_since + timers.silence_timeout() / 3
                 && now >= link.gateway_probed + timers.idle_interval()
             {
                 link.gateway_probed = now;
@@ -103,42 +103,43 @@ impl Links {
         quiet
     }
 
-    fn of(&self, ids: &[LinkId]) -> impl Iterator<Item = &Link> {
+    fn with_ids(&self, ids: &[LinkId]) -> impl Iterator<Item = &Link> {
         ids.iter().filter_map(|id| self.0.get(id))
     }
 
     /// Whether another host has been heard on one of these links since `time`.
     pub(super) fn is_heard_since(&self, ids: &[LinkId], time: Millis) -> bool {
-        self.of(ids).any(|link| link.last_heard >= Some(time))
+        self.with_ids(ids).any(|link| link.last_heard >= Some(time))
     }
 
     /// Whether another node or the gateway has been heard on one of these links since `time`.
-    pub(super) fn is_witnessed_since(&self, ids: &[LinkId], time: Millis) -> bool {
-        self.of(ids).any(|link| link.last_witnessed >= Some(time))
+    pub(super) fn has_heard_node_or_gateway_since(&self, ids: &[LinkId], time: Millis) -> bool {
+        self.with_ids(ids).any(|link| link.node_or_gateway_heard >= Some(time))
     }
 
     /// Whether a reply could have arrived on the link since `time`. If no gateway has ever replied, the link is assumed to work.
     pub(super) fn has_worked_since(&self, id: LinkId, time: Millis) -> bool {
-        self.of(&[id]).any(|link| link.last_heard >= Some(time) || !link.has_gateway_answered)
+        self.with_ids(&[id]).any(|link| link.last_heard >= Some(time) || !link.has_gateway_answered)
     }
 
     /// The earliest time since which one of these links has had carrier.
     pub(super) fn opened(&self, ids: &[LinkId]) -> Option<Millis> {
-        self.of(ids).map(|link| link.opened).min()
+        self.with_ids(ids).map(|link| link.opened).min()
     }
 
     /// The time by which this node should have heard the nodes whose carrier came up at the same time as its own.
     pub(super) fn settled_at(&self, ids: &[LinkId], timers: Timers) -> Option<Millis> {
-        let forwards_at = |link: &Link| link.first_heard.unwrap_or(Millis::MAX).min(link.opened + PORT_START);
-        self.of(ids).map(|link| forwards_at(link) + timers.timeout + timers.silence()).min()
+        let forwards_at =
+            |link: &Link| link.first_heard.unwrap_or(Millis::MAX).min(link.opened + MAX_PORT_START_DELAY);
+        self.with_ids(ids).map(|link| forwards_at(link) + timers.timeout + timers.silence_timeout()).min()
     }
 
     pub(super) fn receives(&self, ids: &[LinkId]) -> bool {
-        self.of(ids).any(|link| !link.is_silent)
+        self.with_ids(ids).any(|link| !link.is_silent)
     }
 
     /// Whether these links are silent although a gateway used to answer there.
     pub(super) fn is_cut_off(&self, ids: &[LinkId]) -> bool {
-        !self.receives(ids) && self.of(ids).any(|link| link.has_gateway_answered)
+        !self.receives(ids) && self.with_ids(ids).any(|link| link.has_gateway_answered)
     }
 }

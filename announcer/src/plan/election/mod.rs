@@ -23,7 +23,7 @@ use heard::HeardHosts;
 use hops::Hops;
 use links::Links;
 use peers::Peers;
-pub(crate) use round::Notice;
+pub(crate) use round::OutgoingFrame;
 use round::Round;
 
 use super::model::{
@@ -35,19 +35,19 @@ use super::timers::{Millis, Timers};
 
 /// The shortest time between two rounds (passes over all addresses), and how many addresses may send frames in one round. Larger bursts
 /// overflow socket buffers.
-const ROUND_GAP: Millis = 4;
+const MIN_ROUND_INTERVAL: Millis = 4;
 const ROUND_BUDGET: usize = 100;
 /// The time between announcements of an address that does not move. These announcements repair faults that no announcer has noticed.
-const REFRESH: Millis = 60_000;
+const REANNOUNCE_INTERVAL: Millis = 60_000;
 /// How much later than this node another node may recover from an outage of the API server, because of that node's retry backoff.
-const RECOVERY: Millis = 60_000;
+const PEER_RECOVERY_TIME: Millis = 60_000;
 
 /// What a step of the election sends and reports.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     /// The heartbeats to send on every link.
     pub(crate) heartbeats: Vec<Heartbeat>,
-    pub(crate) notices: Vec<(LinkId, IpAddr, Notice)>,
+    pub(crate) outgoing_frames: Vec<(LinkId, IpAddr, OutgoingFrame)>,
     /// The links on which to probe the gateway, whose reply shows that this node is not cut off.
     pub(crate) gateway_probes: BTreeSet<LinkId>,
     /// All forwarding rules, if they have changed. Report their installation with [`Election::set_installed`].
@@ -87,18 +87,18 @@ pub(crate) struct Election {
     next_round: Millis,
     /// When `advance` is due.
     next_step: Millis,
-    sender: Sender,
+    sender: HeartbeatSender,
 }
 
 /// The content and the schedule of this process's heartbeats.
 #[derive(Debug, Default)]
-struct Sender {
+struct HeartbeatSender {
     claims: Vec<(IpAddr, Claim)>,
     predecessors: Vec<(IpAddr, Predecessor)>,
     generation: u32,
-    next_beat: Millis,
-    next_list: Millis,
-    last_list: Millis,
+    next_heartbeat: Millis,
+    next_claim_list: Millis,
+    last_claim_list: Millis,
     wants_reply: bool,
     yielded_until: Millis,
 }
@@ -125,11 +125,11 @@ impl Election {
             membership: Membership::default(),
             listens_until: now + timers.timeout,
             leaves_at: None,
-            next_refresh: now + REFRESH,
+            next_refresh: now + REANNOUNCE_INTERVAL,
             last_round: now,
             next_round: now,
             next_step: now,
-            sender: Sender::default(),
+            sender: HeartbeatSender::default(),
         }
     }
 
@@ -138,14 +138,14 @@ impl Election {
         if self.links.set(links, now) {
             self.listens_until = now + self.timers.timeout;
             self.sender.wants_reply = true;
-            self.send_list_soon();
+            self.send_claims_soon();
         }
-        self.changed();
+        self.schedule_round();
     }
 
     pub(crate) fn set_address(&mut self, address: IpAddr, setup: Setup, now: Millis) {
         self.addresses.entry(address).or_default().set(setup, now);
-        self.changed();
+        self.schedule_round();
     }
 
     /// Sets the cluster's Nodes. A sender that is not one of these Nodes takes no part in the election.
@@ -153,7 +153,7 @@ impl Election {
         nodes.insert(self.own.node);
         self.peers.retain(&nodes);
         self.nodes = Some(nodes);
-        self.changed();
+        self.schedule_round();
     }
 
     /// Whether a sender counts as a Node of the cluster. A stale cache may lack a new Node, so every sender counts while the cache is
@@ -164,21 +164,21 @@ impl Election {
 
     pub(crate) const fn set_proxy(&mut self, proxy: ProxyState) {
         self.proxy = proxy;
-        self.changed();
+        self.schedule_round();
     }
 
     pub(crate) const fn set_can_forward(&mut self, families: Families) {
         self.can_forward = families;
-        self.changed();
+        self.schedule_round();
     }
 
     /// Records that the kernel has these rules, so that the moves that wait for them can proceed.
     pub(crate) fn set_installed(&mut self, rules: &[Forward]) {
-        self.addresses.values_mut().for_each(|known| known.installed_mut().clear());
+        self.addresses.values_mut().for_each(|state| state.installed_mut().clear());
         for rule in rules {
-            self.addresses.entry(rule.address).and_modify(|known| known.installed_mut().push(rule.clone()));
+            self.addresses.entry(rule.address).and_modify(|state| state.installed_mut().push(rule.clone()));
         }
-        self.changed();
+        self.schedule_round();
     }
 
     /// Records a reading of the packet counters, and returns the families in which the network drops forwarded packets.
@@ -199,8 +199,8 @@ impl Election {
 
     fn hear_arrivals(&mut self, arrivals: Families) {
         let [ipv4, ipv6] = &mut self.delivery;
-        ipv4.is_proven |= arrivals.ipv4;
-        ipv6.is_proven |= arrivals.ipv6;
+        ipv4.has_confirmed_arrival |= arrivals.ipv4;
+        ipv6.has_confirmed_arrival |= arrivals.ipv6;
     }
 
     pub(crate) fn is_peer(&self, mac: Mac) -> bool {
@@ -209,66 +209,66 @@ impl Election {
 
     /// The addresses for which this process answers.
     pub(crate) fn held(&self) -> impl Iterator<Item = IpAddr> {
-        self.addresses.iter().filter(|(_, known)| known.term().is_some()).map(|(address, _)| *address)
+        self.addresses.iter().filter(|(_, state)| state.term().is_some()).map(|(address, _)| *address)
     }
 
     pub(crate) fn remove_address(&mut self, address: IpAddr) {
         self.addresses.remove(&address);
-        self.changed();
+        self.schedule_round();
     }
 
     /// Announces the held addresses on a link again, for example after a brief loss of carrier.
     pub(crate) fn announce_again(&mut self, link: LinkId, now: Millis) {
-        for known in self.addresses.values_mut().filter(|known| known.is_on(link)) {
-            known.announce_again(now);
+        for state in self.addresses.values_mut().filter(|state| state.is_on(link)) {
+            state.announce_again(now);
         }
-        self.changed();
+        self.schedule_round();
     }
 
     /// Makes this process take part in the election. Call this once all addresses are set.
     pub(crate) fn start(&mut self) {
         if self.stage == Stage::Starting {
             self.stage = Stage::Running;
-            self.changed();
+            self.schedule_round();
         }
     }
 
     /// Sets whether the candidates may be outdated, because the API server cannot be watched.
     pub(crate) const fn set_stale(&mut self, is_stale: bool, now: Millis) {
         if self.is_stale && !is_stale {
-            self.recovers_until = now + RECOVERY;
+            self.recovers_until = now + PEER_RECOVERY_TIME;
         }
         self.is_stale = is_stale;
-        self.changed();
+        self.schedule_round();
     }
 
     /// Begins to hand all addresses over.
     pub(crate) fn leave(&mut self, now: Millis) {
         self.stage = Stage::Leaving;
-        self.leaves_at.get_or_insert(now + self.timers.handover());
-        self.send_list_soon();
-        self.changed();
+        self.leaves_at.get_or_insert(now + self.timers.handover_timeout());
+        self.send_claims_soon();
+        self.schedule_round();
     }
 
     /// After [`Self::leave`], returns the last heartbeat as soon as there is nothing left to wait for.
-    pub(crate) fn farewell(&self, now: Millis) -> Option<Heartbeat> {
+    pub(crate) fn final_heartbeat(&self, now: Millis) -> Option<Heartbeat> {
         let leaves_at = self.leaves_at?;
         let awaits_replacement = self.awaits_replacement(now);
-        let mut held = self.addresses.values().filter(|known| known.term().is_some());
+        let mut held = self.addresses.values().filter(|state| state.term().is_some());
         let must_wait =
-            now < leaves_at && held.any(|known| awaits_replacement || known.has_successor(&self.peers));
+            now < leaves_at && held.any(|state| awaits_replacement || state.has_successor(&self.peers));
         (!must_wait).then(|| Heartbeat { lifetime: 0, ..self.heartbeat(now) })
     }
 
     fn awaits_replacement(&self, now: Millis) -> bool {
-        self.leaves_at.is_some_and(|end| now + self.timers.vacancy() < end)
-            && self.peers.on(self.own.node, Stage::Starting).next().is_some()
+        self.leaves_at.is_some_and(|end| now + self.timers.vacancy_timeout() < end)
+            && self.peers.processes_on(self.own.node, Stage::Starting).next().is_some()
     }
 
     /// Returns this process as the holder, if it answers for the address on this link.
     pub(crate) fn answer(&self, link: LinkId, address: IpAddr) -> Option<Holder> {
-        let known = self.addresses.get(&address).filter(|known| known.is_on(link))?;
-        Some(Holder { term: known.term()?, process: self.own })
+        let state = self.addresses.get(&address).filter(|state| state.is_on(link))?;
+        Some(Holder { term: state.term()?, process: self.own })
     }
 
     /// Records that a frame from another host has arrived.
@@ -293,24 +293,24 @@ impl Election {
             return;
         }
         if heartbeat.sender.node != self.own.node {
-            self.links.hear_witness(link);
+            self.links.hear_node_or_gateway(link);
         }
         if heartbeat.wants_reply {
-            self.send_list_soon();
+            self.send_claims_soon();
         }
         if heartbeat.sender.node != self.own.node && self.peers.connected_since(self.own.node).is_none() {
             // While this node was isolated, its neighbours may have cached another holder. Before this node announces again, it requests
             // the peers' claims to learn whether that holder still has the address.
             self.sender.wants_reply = true;
-            self.send_list_soon();
-            self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
+            self.send_claims_soon();
+            self.next_refresh = self.next_refresh.min(now + self.timers.vacancy_timeout());
         }
         self.hear_arrivals(heartbeat.arrivals);
         let change = self.peers.hear(link, from, heartbeat, now);
         if change.has_yielded {
             self.announce_again(link, now);
         } else if change.is_change {
-            self.changed();
+            self.schedule_round();
         }
     }
 
@@ -324,38 +324,38 @@ impl Election {
         now: Millis,
     ) {
         if self.hops.hear(link, address, now) {
-            self.changed();
+            self.schedule_round();
         }
         let holder = signer.filter(|holder| self.is_node(holder.process.node));
-        let Some(known) = self.addresses.get_mut(&address).filter(|known| known.is_on(link)) else { return };
+        let Some(state) = self.addresses.get_mut(&address).filter(|state| state.is_on(link)) else { return };
         match holder {
             Some(holder) if holder.process == self.own => return,
             Some(holder) => {
-                known.hear_holder(holder, self.own, self.timers, now);
+                state.hear_holder(holder, self.own, self.timers, now);
                 self.peers.hear_answer(holder.process.node, now);
             }
             None => {
                 // The announcer of a deleted Node still yields to a higher term.
-                known.remember_term(signer.map_or(0, |signer| signer.term));
-                known.hear_rival(self.peers.host(mac), now);
+                state.remember_term(signer.map_or(0, |signer| signer.term));
+                state.hear_rival(self.peers.host(mac), now);
             }
         }
-        self.changed();
+        self.schedule_round();
     }
 
     /// Records that a host is checking whether it may use an address, by an ARP probe or duplicate address detection.
-    pub(crate) fn hear_check(&mut self, link: LinkId, address: IpAddr, mac: Mac, now: Millis) {
+    pub(crate) fn hear_conflict_check(&mut self, link: LinkId, address: IpAddr, mac: Mac, now: Millis) {
         let host = self.peers.host(mac);
         // The probes of announcers before release 0.4 look like such a check. Those announcers never report that they forward.
         let may_be_old_announcer = host.node.is_some_and(|node| {
-            self.peers.on(node, Stage::Running).next().is_some()
+            self.peers.processes_on(node, Stage::Running).next().is_some()
                 && self.peers.contact(node, link).is_some_and(|contact| !contact.forwards_at(address, now))
         });
         if !may_be_old_announcer
-            && let Some(known) = self.addresses.get_mut(&address).filter(|known| known.is_on(link))
+            && let Some(state) = self.addresses.get_mut(&address).filter(|state| state.is_on(link))
         {
-            known.hear_check(host, now);
-            self.changed();
+            state.hear_conflict_check(host, now);
+            self.schedule_round();
         }
     }
 
@@ -374,37 +374,38 @@ impl Election {
             self.links.resume(now);
         }
         if self.peers.expire(now) {
-            self.changed();
+            self.schedule_round();
         }
         if self.links.update(self.timers, now) {
             // While a link was silent, its clients may have cached another holder, so announce again. The delay lets this process hear that
             // holder first, if that holder still has the address.
-            self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
-            self.changed();
+            self.next_refresh = self.next_refresh.min(now + self.timers.vacancy_timeout());
+            self.schedule_round();
         }
         if self.holds_any() {
-            output.gateway_probes.extend(self.links.take_quiet(self.timers, now));
+            output.gateway_probes.extend(self.links.take_due_gateway_probes(self.timers, now));
         }
         if now >= self.next_refresh {
-            self.next_refresh = now + REFRESH;
-            self.addresses.values_mut().for_each(|known| known.refresh(&self.peers));
-            self.changed();
+            self.next_refresh = now + REANNOUNCE_INTERVAL;
+            self.addresses.values_mut().for_each(|state| state.refresh(&self.peers));
+            self.schedule_round();
         }
         if now >= self.next_round {
             self.round(now, &mut output);
         }
         output.heartbeats = self.heartbeats(now);
-        let own = self.next_round.min(self.sender.next_beat).min(self.sender.next_list);
-        self.next_step = self.peers.next_expiry().map_or(own, |expiry| expiry.min(own));
+        let next_task = self.next_round.min(self.sender.next_heartbeat).min(self.sender.next_claim_list);
+        self.next_step = self.peers.next_expiry().map_or(next_task, |expiry| expiry.min(next_task));
         output
     }
 
-    const fn changed(&mut self) {
-        self.next_round = self.last_round + ROUND_GAP;
+    const fn schedule_round(&mut self) {
+        self.next_round = self.last_round + MIN_ROUND_INTERVAL;
     }
 
-    fn send_list_soon(&mut self) {
-        self.sender.next_list = self.sender.next_list.min(self.sender.last_list + self.timers.probe() / 2);
+    fn send_claims_soon(&mut self) {
+        self.sender.next_claim_list =
+            self.sender.next_claim_list.min(self.sender.last_claim_list + self.timers.probe_timeout() / 2);
     }
 
     fn round(&mut self, now: Millis, output: &mut Output) {
@@ -428,33 +429,35 @@ impl Election {
             hops: &mut self.hops,
             gateway_probes: BTreeSet::new(),
             budget: ROUND_BUDGET,
-            notices: Vec::new(),
+            outgoing_frames: Vec::new(),
             next: match (is_listening, awaits_replacement) {
                 (true, _) => self.listens_until,
                 (_, true) => now + self.timers.interval,
                 _ => Millis::MAX,
             },
-            wants_witness: false,
+            wants_connectivity_check: false,
             has_yielded: false,
         };
         round.is_due(self.recovers_until);
         let mut claims = Vec::new();
         let mut predecessors = Vec::new();
         let mut forwards = Vec::new();
-        for (&address, known) in &mut self.addresses {
+        for (&address, state) in &mut self.addresses {
             output
                 .election_results
-                .extend(known.advance(address, &mut round).map(|election_result| (address, election_result)));
-            claims.extend(known.claim().map(|claim| (address, claim)));
-            predecessors.extend(known.predecessors().map(|one| (address, one)));
-            forwards.extend_from_slice(known.forwards());
+                .extend(state.advance(address, &mut round).map(|election_result| (address, election_result)));
+            claims.extend(state.claim().map(|claim| (address, claim)));
+            predecessors.extend(state.predecessors().map(|one| (address, one)));
+            forwards.extend_from_slice(state.forwards());
         }
-        let Round { stage, notices, gateway_probes, next, wants_witness, has_yielded, .. } = round;
-        output.notices = notices;
+        let Round {
+            stage, outgoing_frames, gateway_probes, next, wants_connectivity_check, has_yielded, ..
+        } = round;
+        output.outgoing_frames = outgoing_frames;
         output.gateway_probes.extend(gateway_probes);
         self.hops.forget_unused();
         self.last_round = now;
-        self.next_round = next.max(now + ROUND_GAP);
+        self.next_round = next.max(now + MIN_ROUND_INTERVAL);
         if forwards != self.forwards {
             self.forwards.clone_from(&forwards);
             output.forwards = Some(forwards);
@@ -469,7 +472,7 @@ impl Election {
             is_reporter: stage == Stage::Running && self.peers.running().all(|other| other > self.own),
         };
         if membership.has_joined != self.membership.has_joined {
-            self.send_list_soon();
+            self.send_claims_soon();
         }
         output.membership =
             (std::mem::replace(&mut self.membership, membership) != membership).then_some(membership);
@@ -477,16 +480,16 @@ impl Election {
         if has_yielded {
             self.sender.yielded_until = now + 3 * self.timers.idle_interval();
         }
-        if wants_witness {
+        if wants_connectivity_check {
             output.gateway_probes = self.links.ids().collect();
             self.sender.wants_reply = true;
-            self.send_list_soon();
+            self.send_claims_soon();
         }
         if claims != self.sender.claims || predecessors != self.sender.predecessors {
             self.sender.predecessors = predecessors;
             self.sender.claims = claims;
             self.sender.generation = self.sender.generation.wrapping_add(1);
-            self.send_list_soon();
+            self.send_claims_soon();
         }
     }
 
@@ -500,7 +503,7 @@ impl Election {
 
     /// Returns the time between heartbeats, and their lifetime. Heartbeats are frequent only if this process holds an address that another
     /// process could take over.
-    fn pace(&self) -> (Millis, Millis) {
+    fn heartbeat_timing(&self) -> (Millis, Millis) {
         let is_only_node = self.nodes.as_ref().is_some_and(|nodes| nodes.len() == 1);
         if self.holds_any() && (!is_only_node || self.peers.running().next().is_some()) {
             (self.timers.interval, self.timers.timeout)
@@ -520,7 +523,7 @@ impl Election {
             // Until its caches are synced, this process knows no address whose packets it could return.
             can_forward: if self.stage == Stage::Starting { Families::default() } else { self.can_forward },
             arrivals: self.arrivals,
-            lifetime: self.pace().1,
+            lifetime: self.heartbeat_timing().1,
             wants_reply: self.sender.wants_reply,
             has_yielded: now < self.sender.yielded_until,
             generation: self.sender.generation,
@@ -529,18 +532,18 @@ impl Election {
     }
 
     fn heartbeats(&mut self, now: Millis) -> Vec<Heartbeat> {
-        if now < self.sender.next_beat.min(self.sender.next_list) {
+        if now < self.sender.next_heartbeat.min(self.sender.next_claim_list) {
             return Vec::new();
         }
         let heartbeat = self.heartbeat(now);
-        self.sender.next_beat = now + self.pace().0;
+        self.sender.next_heartbeat = now + self.heartbeat_timing().0;
         self.sender.wants_reply = false;
-        if now < self.sender.next_list {
+        if now < self.sender.next_claim_list {
             return vec![heartbeat];
         }
-        self.sender.last_list = now;
-        self.sender.next_list = now + self.timers.idle_interval();
-        let Sender { claims, predecessors, .. } = &self.sender;
+        self.sender.last_claim_list = now;
+        self.sender.next_claim_list = now + self.timers.idle_interval();
+        let HeartbeatSender { claims, predecessors, .. } = &self.sender;
         let entries = claims.len() + predecessors.len();
         let count = entries.div_ceil(Page::CAPACITY).max(1).try_into().unwrap_or(u16::MAX);
         let mut chunks = claims.chunks(Page::CAPACITY);

@@ -117,7 +117,7 @@ impl Peers {
         // During an upgrade, either process of a node may have the rules.
         let has_other_process = [Stage::Running, Stage::Leaving]
             .into_iter()
-            .any(|stage| self.on(sender.node, stage).any(|process| process != sender));
+            .any(|stage| self.processes_on(sender.node, stage).any(|process| process != sender));
         let known = self.contact(sender.node, link).filter(|_| has_other_process);
         let mut forwards_until = known.map_or([0; 2], |known| known.forwards_until);
         for (until, forwards) in forwards_until.iter_mut().zip([can_forward.ipv4, can_forward.ipv6]) {
@@ -270,7 +270,7 @@ impl Peers {
     }
 
     /// The processes of a node that are in this stage.
-    pub(super) fn on(&self, node: NodeId, stage: Stage) -> impl Iterator<Item = ProcessId> {
+    pub(super) fn processes_on(&self, node: NodeId, stage: Stage) -> impl Iterator<Item = ProcessId> {
         let all = self.alive.range(ProcessId { node, instance: 0 }..=ProcessId { node, instance: u32::MAX });
         all.filter(move |(_, peer)| peer.stage == stage).map(|(process, _)| *process)
     }
@@ -280,14 +280,14 @@ impl Peers {
         self.alive.iter().filter(|(_, peer)| peer.stage == Stage::Running).map(|(process, _)| *process)
     }
 
-    /// The time since which a node other than `own` has been heard without interruption.
-    pub(super) fn connected_since(&self, own: NodeId) -> Option<Millis> {
-        self.alive.iter().filter(|(process, _)| process.node != own).map(|(_, peer)| peer.since).min()
+    /// The time since which a node other than `own_node` has been heard without interruption.
+    pub(super) fn connected_since(&self, own_node: NodeId) -> Option<Millis> {
+        self.alive.iter().filter(|(process, _)| process.node != own_node).map(|(_, peer)| peer.since).min()
     }
 
     /// Like [`Self::connected_since`], but only heartbeats on these links count.
-    pub(super) fn connected_on_since(&self, own: NodeId, links: &[LinkId]) -> Option<Millis> {
-        let others = self.alive.iter().filter(|(process, _)| process.node != own);
+    pub(super) fn connected_on_since(&self, own_node: NodeId, links: &[LinkId]) -> Option<Millis> {
+        let others = self.alive.iter().filter(|(process, _)| process.node != own_node);
         let presences = others.flat_map(|(_, peer)| links.iter().filter_map(|link| peer.links.get(link)));
         presences.map(|presence| presence.since).min()
     }
@@ -302,7 +302,7 @@ mod tests {
     use crate::plan::timers::Timers;
 
     #[test]
-    fn a_new_address_of_a_peer_is_a_change() {
+    fn hear_reports_a_change_when_a_peer_has_a_new_address() {
         let peer = Election::new(ProcessId { node: NodeId(1), instance: 1 }, Timers::default(), 0);
         let mut peers = Peers::default();
         let changes = [1, 1, 2, 2].map(|host| {

@@ -13,7 +13,7 @@ use crate::plan::timers::{Millis, Timers};
 
 /// An ARP or NDP frame that the election wants to send about an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Notice {
+pub(crate) enum OutgoingFrame {
     /// An ARP or NDP request for the address, to one host or to all. Wi-Fi and storm control drop broadcasts much sooner than they drop
     /// unicast frames.
     Probe(Option<Mac>),
@@ -43,10 +43,10 @@ pub(super) struct Round<'a> {
     pub(super) connected_since: Option<Millis>,
     /// How many more addresses may send frames in this round.
     pub(super) budget: usize,
-    pub(super) notices: Vec<(LinkId, IpAddr, Notice)>,
+    pub(super) outgoing_frames: Vec<(LinkId, IpAddr, OutgoingFrame)>,
     pub(super) gateway_probes: BTreeSet<LinkId>,
     pub(super) next: Millis,
-    pub(super) wants_witness: bool,
+    pub(super) wants_connectivity_check: bool,
     pub(super) has_yielded: bool,
 }
 
@@ -71,8 +71,8 @@ impl Round<'_> {
         is_allowed
     }
 
-    pub(super) fn send(&mut self, address: IpAddr, links: &[LinkId], notice: Notice) {
-        self.notices.extend(links.iter().map(|link| (*link, address, notice)));
+    pub(super) fn send(&mut self, address: IpAddr, links: &[LinkId], outgoing: OutgoingFrame) {
+        self.outgoing_frames.extend(links.iter().map(|link| (*link, address, outgoing)));
     }
 
     /// Announces an address by unicast to all known hosts except `excluded`.
@@ -84,8 +84,8 @@ impl Round<'_> {
         holder: Holder,
     ) {
         for &link in links {
-            for host in self.hosts.on(link).filter(|host| *host != excluded) {
-                self.notices.push((link, address, Notice::Announce(holder, Some(host))));
+            for host in self.hosts.hosts_on(link).filter(|host| *host != excluded) {
+                self.outgoing_frames.push((link, address, OutgoingFrame::Announce(holder, Some(host))));
                 self.budget = self.budget.saturating_sub(1);
             }
             // If the gateway is not among the known hosts yet, its reply to this probe adds it, so that it gets the next announcement.
@@ -97,15 +97,19 @@ impl Round<'_> {
     pub(super) fn probe_node(&mut self, address: IpAddr, links: &[LinkId], node: NodeId) {
         for link in links {
             if let Some(contact) = self.peers.contact(node, *link) {
-                self.notices.push((*link, address, Notice::Probe(Some(contact.neighbour.mac))));
+                self.outgoing_frames.push((
+                    *link,
+                    address,
+                    OutgoingFrame::Probe(Some(contact.neighbour.mac)),
+                ));
             }
         }
     }
 
     /// The best health among the running peers on `node`, other than `holder`. A peer that reports no health counts as being as healthy as
     /// this process.
-    pub(super) fn successor_on(&self, node: NodeId, holder: Option<ProcessId>) -> Option<Health> {
-        let others = self.peers.on(node, Stage::Running).filter(|process| Some(*process) != holder);
+    pub(super) fn best_peer_health_on(&self, node: NodeId, holder: Option<ProcessId>) -> Option<Health> {
+        let others = self.peers.processes_on(node, Stage::Running).filter(|process| Some(*process) != holder);
         others.map(|process| self.peers.health(process).unwrap_or(self.health)).max()
     }
 
@@ -137,7 +141,7 @@ impl Round<'_> {
                 requested >= settled_at.max(since) && self.links.has_worked_since(link, requested)
             });
             check.record_request(has_missed, self.now);
-            self.notices.push((link, hop, Notice::Resolve(contact.neighbour.mac)));
+            self.outgoing_frames.push((link, hop, OutgoingFrame::Resolve(contact.neighbour.mac)));
             // The gateway's reply shows whether the link is at fault.
             self.gateway_probes.extend(unanswered.map(|_| link));
         }
@@ -150,9 +154,9 @@ impl Round<'_> {
         } else if heard < since {
             HopState::Unconfirmed
         } else if contact.forwards_at(address, if heard < settled_at { contact.heard } else { heard }) {
-            HopState::Returns
+            HopState::ReturnsPacket
         } else {
-            HopState::Keeps
+            HopState::KeepsPacket
         };
         Some((hop, state))
     }

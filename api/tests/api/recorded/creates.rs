@@ -139,7 +139,7 @@ fn check_create(path: &str, mut object: Value, generates_name: bool) -> Option<V
 #[test]
 fn create_validation_matches_upstream() {
     let mut checked = 0;
-    let mut faults = Vec::new();
+    let mut mismatches = Vec::new();
     for (_, case) in cases() {
         for (i, step) in case["steps"].as_array().unwrap().iter().enumerate() {
             let expect = &step["expect"];
@@ -179,7 +179,8 @@ fn create_validation_matches_upstream() {
             };
             let theirs = if code == 422 { expect["body"].clone() } else { Value::Null };
             if ours != theirs {
-                faults.push(format!("{at}\n  ours   {}\n  theirs {}", ours["message"], theirs["message"]));
+                mismatches
+                    .push(format!("{at}\n  ours   {}\n  theirs {}", ours["message"], theirs["message"]));
                 continue;
             }
             let warnings: Vec<&str> = expect["warnings"]
@@ -191,10 +192,10 @@ fn create_validation_matches_upstream() {
                 .collect();
             let warned = code == 201 || path.contains("/endpoints");
             if warned && code == 201 && validation.warnings != warnings {
-                faults.push(format!("{at}\n  ours   {:?}\n  theirs {warnings:?}", validation.warnings));
+                mismatches.push(format!("{at}\n  ours   {:?}\n  theirs {warnings:?}", validation.warnings));
             }
         }
     }
-    assert!(faults.is_empty(), "{} of {checked}:\n{}", faults.len(), faults.join("\n"));
+    assert!(mismatches.is_empty(), "{} of {checked}:\n{}", mismatches.len(), mismatches.join("\n"));
     assert!(checked > 500, "only {checked} creates found");
 }

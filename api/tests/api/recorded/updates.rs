@@ -213,7 +213,7 @@ fn is_external_rejection(message: &str) -> bool {
     .any(|m| message.contains(m))
 }
 
-fn strip(value: &Value) -> Value {
+fn without_type_and_version(value: &Value) -> Value {
     let mut value = value.clone();
     if let Some(map) = value.as_object_mut() {
         map.remove("kind");
@@ -226,7 +226,7 @@ fn strip(value: &Value) -> Value {
 }
 
 /// Whether the response shows that addresses, ports or IP families were allocated or released.
-fn planned(old: &Value, theirs: &Value) -> bool {
+fn allocation_changed(old: &Value, theirs: &Value) -> bool {
     let allocated = |v: &Value| {
         let ports: Vec<Value> = v["spec"]["ports"]
             .as_array()
@@ -252,7 +252,7 @@ const KEPT_NODE_PORT_CASES: [&str; 2] = ["nodeport-put-renamed-port", "nodeport-
 
 /// Whether every allocated value that this crate copies from the old Service is also in upstream's response. Values that are missing from
 /// our result are ignored, because the allocator adds them later.
-fn matches_upstream(ours: &Value, theirs: &Value) -> bool {
+fn carried_over_values_match(ours: &Value, theirs: &Value) -> bool {
     let (ours, theirs) = (&ours["spec"], &theirs["spec"]);
     let list = |v: &Value| v.as_array().cloned().unwrap_or_default();
     let mut pairs: Vec<(Value, Value)> =
@@ -333,8 +333,8 @@ impl Replay {
             Err(errors) => {
                 (serde_json::to_value(status::invalid(group, kind, name, errors)).unwrap(), response.clone())
             }
-            Ok((value, _)) if code == 200 && planned(old, response) => {
-                if !matches_upstream(&value, response)
+            Ok((value, _)) if code == 200 && allocation_changed(old, response) => {
+                if !carried_over_values_match(&value, response)
                     && !KEPT_NODE_PORT_CASES.iter().any(|c| at.starts_with(c))
                 {
                     self.mismatches.push(format!("{at}\n  ours   {value}\n  theirs {response}"));
@@ -347,10 +347,10 @@ impl Replay {
                 if code == 200 && warnings != theirs {
                     self.mismatches.push(format!("{at}\n  ours   {warnings:?}\n  theirs {theirs:?}"));
                 }
-                (strip(&value), strip(response))
+                (without_type_and_version(&value), without_type_and_version(response))
             }
         };
-        if rejected && code == 200 && planned(old, response) {
+        if rejected && code == 200 && allocation_changed(old, response) {
             return;
         }
         self.checked += 1;

@@ -6,9 +6,9 @@
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
-use super::{Address, Hold, PROBE_AGAIN, Phase, RIVAL_PROBE, should_offer};
+use super::{Address, HolderState, Phase, REPROBE_INTERVAL, RIVAL_PROBE_INTERVAL, should_offer};
 use crate::plan::election::peers::PeerClaim;
-use crate::plan::election::round::{Notice, Round};
+use crate::plan::election::round::{OutgoingFrame, Round};
 use crate::plan::model::{Holder, Intent, ProcessId, Stage};
 use crate::plan::rank::{Attachment, Rank};
 use crate::plan::timers::Millis;
@@ -20,21 +20,21 @@ const LAST_TURN: usize = 10;
 const EARLY_TURNS: usize = 3;
 
 /// The result of checking whether this process may take an address.
-struct Progress {
+struct CheckOutcome {
     /// The phase of the process until it takes the address.
     phase: Phase,
-    term: Option<Term>,
+    term: Option<TermChoice>,
 }
 
 /// The term with which an address may be taken now.
 #[derive(Clone, Copy)]
-enum Term {
+enum TermChoice {
     Next,
     /// Term 0. This node may be cut off, and must not displace a holder when it reconnects.
     Lowest,
 }
 
-impl From<Phase> for Progress {
+impl From<Phase> for CheckOutcome {
     fn from(phase: Phase) -> Self {
         Self { phase, term: None }
     }
@@ -69,7 +69,7 @@ impl Address {
         round: &mut Round<'_>,
     ) -> Phase {
         let installing_since = self.installing_since.take().unwrap_or(round.now);
-        let Progress { phase, term } = self.check(address, claim, round);
+        let CheckOutcome { phase, term } = self.check_takeover(address, claim, round);
         let Some(term) = term else { return phase };
         if !self.is_ready_to_forward(address, installing_since, round) {
             self.installing_since = Some(installing_since);
@@ -78,7 +78,12 @@ impl Address {
         self.take(term, claim.map(|claim| claim.holder), round)
     }
 
-    fn check(&mut self, address: IpAddr, claim: Option<PeerClaim>, round: &mut Round<'_>) -> Progress {
+    fn check_takeover(
+        &mut self,
+        address: IpAddr,
+        claim: Option<PeerClaim>,
+        round: &mut Round<'_>,
+    ) -> CheckOutcome {
         let outranked = self.outranks.take();
         let competing_since = self.competing_since.take();
         if round.stage != Stage::Running || self.setup.links.is_empty() || self.answered.is_some() {
@@ -95,7 +100,7 @@ impl Address {
         let rank = self.rank(round);
         match claim {
             Some(claim) if claim.is_on_link && !claim.is_less_attached_than(rank.attachment) => {
-                let Some(delay) = self.delay_over(address, rank, claim, round) else {
+                let Some(delay) = self.takeover_delay(address, rank, claim, round) else {
                     return self.stand_by();
                 };
                 let holder = claim.holder.process;
@@ -103,15 +108,16 @@ impl Address {
                     outranked.filter(|(before, _)| *before == holder).map_or(round.now, |(_, since)| since);
                 self.outranks = Some((holder, since));
                 // A stale cache may lack the best candidates, so nodes with a fresh cache go first.
-                let handicap = if round.health.is_fresh || delay == 0 { 0 } else { round.timers.vacancy() };
-                if round.is_due(since + delay + handicap) {
-                    self.check_holder(address, claim, round)
+                let extra_delay =
+                    if round.health.is_fresh || delay == 0 { 0 } else { round.timers.vacancy_timeout() };
+                if round.is_due(since + delay + extra_delay) {
+                    self.check_planned_move(address, claim, round)
                 } else {
                     self.stand_by()
                 }
             }
-            Some(PeerClaim { rank: Some(held), intent: Intent::Keep | Intent::Offer, .. })
-                if held.attachment > rank.attachment =>
+            Some(PeerClaim { rank: Some(holder_rank), intent: Intent::Keep | Intent::Offer, .. })
+                if holder_rank.attachment > rank.attachment =>
             {
                 self.stand_by()
             }
@@ -120,7 +126,7 @@ impl Address {
         }
     }
 
-    fn stand_by(&mut self) -> Progress {
+    fn stand_by(&mut self) -> CheckOutcome {
         self.rival = None;
         Phase::Standby.into()
     }
@@ -133,9 +139,9 @@ impl Address {
             self.last_holder.is_some_and(|node| node != round.own.node && self.placement(node).is_some())
                 && self.last_claim.max(self.last_answer) < round.links.opened(links)
                 && round.links.settled_at(links, round.timers).is_some_and(|time| !round.is_due(time));
-        if is_awaited && round.may_send_at(self.next_check) {
-            round.wants_witness = true;
-            self.next_check = round.now + PROBE_AGAIN;
+        if is_awaited && round.may_send_at(self.next_standby_probe) {
+            round.wants_connectivity_check = true;
+            self.next_standby_probe = round.now + REPROBE_INTERVAL;
         }
         is_awaited
     }
@@ -143,53 +149,67 @@ impl Address {
     /// Probes the address if this process receives no heartbeats at all, because then only a probe can show that the address has a holder.
     fn probe_for_unheard_holder(&mut self, address: IpAddr, round: &mut Round<'_>) {
         let is_alone = round.connected_since.is_none();
-        if is_alone && !self.setup.eligible.candidates.is_empty() && round.may_send_at(self.next_check) {
-            round.send(address, &self.setup.links, Notice::Probe(self.blocked_by));
-            self.next_check = round.now + PROBE_AGAIN;
+        if is_alone
+            && !self.setup.eligible.candidates.is_empty()
+            && round.may_send_at(self.next_standby_probe)
+        {
+            round.send(address, &self.setup.links, OutgoingFrame::Probe(self.blocked_by));
+            self.next_standby_probe = round.now + REPROBE_INTERVAL;
         }
     }
 
     /// How long this process must outrank a holder before it takes over. `None` if it leaves the address to the holder.
-    fn delay_over(&self, address: IpAddr, rank: Rank, claim: PeerClaim, round: &Round<'_>) -> Option<Millis> {
+    fn takeover_delay(
+        &self,
+        address: IpAddr,
+        rank: Rank,
+        claim: PeerClaim,
+        round: &Round<'_>,
+    ) -> Option<Millis> {
         if claim.intent == Intent::Release {
             // If this node's cache is outdated, this node may no longer be a candidate.
             return (round.health.is_fresh || claim.is_leaving).then_some(0);
         }
         let node = claim.holder.process.node;
         let can_forward = round.can_forward_to(address, &self.setup.links, node);
-        let compare = |mut held: Rank| {
+        let compare = |mut holder_rank: Rank| {
             // The holder may be about to recover from the same outage of the API server from which this node has just recovered.
-            held.health.is_fresh |= rank.health.is_fresh && !round.trusts_cache;
+            holder_rank.health.is_fresh |= rank.health.is_fresh && !round.trusts_cache;
             // A move would reset the connections of a terminating pod that still serves.
             if !can_forward {
-                held.placement.ready_services =
-                    held.placement.ready_services.max(rank.placement.ready_services);
+                holder_rank.placement.ready_services =
+                    holder_rank.placement.ready_services.max(rank.placement.ready_services);
             }
-            rank.delay_over(held, round.timers)
+            rank.takeover_delay(holder_rank, round.timers)
         };
-        let as_claimed = if let Some(held) = claim.rank {
-            compare(held)
+        let as_claimed = if let Some(holder_rank) = claim.rank {
+            compare(holder_rank)
         } else {
             (claim.intent == Intent::Offer && round.health.is_fresh && !should_offer(rank, round))
                 .then_some(0)
         };
         // The holder may not have noticed yet that its cache is outdated.
         let is_outranked_in_cache = self.placement(node).is_none_or(|placement| {
-            claim.rank.is_some_and(|held| compare(Rank { placement, ..held }).is_some())
+            claim.rank.is_some_and(|holder_rank| compare(Rank { placement, ..holder_rank }).is_some())
         });
-        let is_credible = round.health.is_fresh && !self.is_overruled;
-        as_claimed.or((is_outranked_in_cache && is_credible).then(|| round.timers.handover()))
+        let is_cache_reliable = round.health.is_fresh && !self.is_cache_suspect;
+        as_claimed.or((is_outranked_in_cache && is_cache_reliable).then(|| round.timers.handover_timeout()))
     }
 
     /// Checks whether a planned move may proceed. The holder keeps answering until it hears this process.
-    fn check_holder(&mut self, address: IpAddr, claim: PeerClaim, round: &mut Round<'_>) -> Progress {
+    fn check_planned_move(
+        &mut self,
+        address: IpAddr,
+        claim: PeerClaim,
+        round: &mut Round<'_>,
+    ) -> CheckOutcome {
         self.rival = None;
         let node = claim.holder.process.node;
         let (since, mut next_probe) = match self.phase {
             Phase::Preparing { since, next_probe } => (since, next_probe),
             phase => {
                 let since = if let Phase::Waiting { since } = phase { since } else { round.now };
-                let turn = since + self.turn(Some(claim.holder.process), 0, round);
+                let turn = since + self.delay_until_turn(Some(claim.holder.process), 0, round);
                 if !round.is_due(turn) {
                     return Phase::Waiting { since }.into();
                 }
@@ -197,7 +217,7 @@ impl Address {
             }
         };
         let has_answered = self.last_answer >= Some(since);
-        let holder_receives = claim.rank.is_none_or(|held| held.receives);
+        let holder_receives = claim.rank.is_none_or(|holder_rank| holder_rank.receives);
         let may_proceed = match claim.rank {
             _ if claim.intent == Intent::Release => true,
             // The holder's reply proves that the frames of this node reach the link.
@@ -212,9 +232,12 @@ impl Address {
         };
         if !may_proceed && round.may_send_at(next_probe) {
             round.probe_node(address, &self.setup.links, node);
-            next_probe = round.now + PROBE_AGAIN;
+            next_probe = round.now + REPROBE_INTERVAL;
         }
-        Progress { phase: Phase::Preparing { since, next_probe }, term: may_proceed.then_some(Term::Next) }
+        CheckOutcome {
+            phase: Phase::Preparing { since, next_probe },
+            term: may_proceed.then_some(TermChoice::Next),
+        }
     }
 
     /// Checks whether this process may take an address that no announcer holds on this link. The address may be taken unless a host answers
@@ -223,25 +246,26 @@ impl Address {
         &mut self,
         address: IpAddr,
         rank: Rank,
-        elsewhere: Option<PeerClaim>,
+        other_claim: Option<PeerClaim>,
         competing_since: Millis,
         round: &mut Round<'_>,
-    ) -> Progress {
+    ) -> CheckOutcome {
         self.competing_since = Some(competing_since);
-        self.rival = self.rival.filter(|rival| round.now < rival.heard + RIVAL_PROBE);
+        self.rival = self.rival.filter(|rival| round.now < rival.heard + RIVAL_PROBE_INTERVAL);
         // A peer on the address's own link may have found a host that this node cannot hear.
         let is_reported = self.rival.is_none() && round.peers.conflicts(address).next().is_some();
-        if is_reported && rank.attachment != Attachment::Attached && self.is_new() {
+        if is_reported && rank.attachment != Attachment::Attached && self.is_new_or_given_back() {
             return Phase::Standby.into();
         }
         let probes = self.probes(round);
-        let holder: Option<Holder> = elsewhere.map(|claim| claim.holder);
+        let holder: Option<Holder> = other_claim.map(|claim| claim.holder);
         let (mut sent, mut next) = match self.phase {
             Phase::Probing { sent, next } => (sent, next),
             phase => {
                 let since = if let Phase::Waiting { since } = phase { since } else { round.now };
-                let probing = if self.is_new() { probes.duration() } else { 0 };
-                let turn = since + self.turn(holder.map(|holder| holder.process), probing, round);
+                let probing_time = if self.is_new_or_given_back() { probes.duration() } else { 0 };
+                let turn =
+                    since + self.delay_until_turn(holder.map(|holder| holder.process), probing_time, round);
                 if !round.is_due(turn) {
                     return Phase::Waiting { since }.into();
                 }
@@ -259,11 +283,11 @@ impl Address {
             // node, the last probe is unicast too, because a switch with ARP suppression answers broadcasts on behalf of an earlier holder.
             let host =
                 self.blocked_by.filter(|mac| sent + 1 < probes.count || round.peers.node_of(*mac).is_some());
-            round.send(address, &self.setup.links, Notice::Probe(host));
+            round.send(address, &self.setup.links, OutgoingFrame::Probe(host));
             if let Some(node) = self.last_holder.filter(|node| *node != round.own.node) {
                 round.probe_node(address, &self.setup.links, node);
             }
-            round.wants_witness = true;
+            round.wants_connectivity_check = true;
             sent += 1;
             next = round.now + if sent < probes.count { probes.interval } else { probes.wait };
         }
@@ -271,22 +295,25 @@ impl Address {
             return Phase::Probing { sent, next }.into();
         }
         let has_received = round.links.is_heard_since(&self.setup.links, competing_since);
-        let is_held_elsewhere = elsewhere.is_some_and(|claim| !claim.is_less_attached_than(rank.attachment));
+        let is_held_elsewhere =
+            other_claim.is_some_and(|claim| !claim.is_less_attached_than(rank.attachment));
         if (is_held_elsewhere && !has_received) || (self.blocked_by.is_some() && !rank.receives) {
             // The address is known to be in use, so the lack of replies may only mean that this node is cut off.
             round.next = round.now;
-            return Phase::Waiting { since: round.now + PROBE_AGAIN }.into();
+            return Phase::Waiting { since: round.now + REPROBE_INTERVAL }.into();
         }
-        self.rival = self.rival.filter(|rival| rival.heard >= competing_since && !self.is_new());
-        let is_witnessed = round.links.is_witnessed_since(&self.setup.links, competing_since);
-        let is_holder_unfit = elsewhere.is_some_and(|claim| !is_held_elsewhere || !claim.seems_to_serve());
-        let term = if is_witnessed || is_holder_unfit { Term::Next } else { Term::Lowest };
-        Progress { phase: Phase::Probing { sent, next }, term: Some(term) }
+        self.rival =
+            self.rival.filter(|rival| rival.heard >= competing_since && !self.is_new_or_given_back());
+        let is_connected = round.links.has_heard_node_or_gateway_since(&self.setup.links, competing_since);
+        let should_displace_holder =
+            other_claim.is_some_and(|claim| !is_held_elsewhere || !claim.seems_to_serve());
+        let term = if is_connected || should_displace_holder { TermChoice::Next } else { TermChoice::Lowest };
+        CheckOutcome { phase: Phase::Probing { sent, next }, term: Some(term) }
     }
 
     /// Whether the address has never been announced, or was given back to another host. Only in these two cases can another host keep the
     /// announcers from taking the address.
-    pub(super) const fn is_new(&self) -> bool {
+    pub(super) const fn is_new_or_given_back(&self) -> bool {
         self.blocked_by.is_some() || (self.last_holder.is_none() && !self.setup.eligible.was_announced)
     }
 
@@ -295,32 +322,33 @@ impl Address {
         // is rather that another load balancer was stopped on it, so nodes do not get the longer probing.
         if self.blocked_by.is_some_and(|mac| round.peers.node_of(mac).is_none()) {
             Probes::AFTER_CONFLICT
-        } else if self.is_new() {
+        } else if self.is_new_or_given_back() {
             Probes::FIRST_USE
         } else {
             let count = if self.last_holder.is_some() { 1 } else { 3 };
-            Probes { count, interval: round.timers.probe(), wait: round.timers.probe() }
+            Probes { count, interval: round.timers.probe_timeout(), wait: round.timers.probe_timeout() }
         }
     }
 
     /// How long the candidates may need to fill a vacancy.
     pub(super) fn longest_election(&self, round: &Round<'_>) -> Millis {
-        round.timers.vacancy() + if self.is_new() { 2 * self.probes(round).duration() } else { 0 }
+        round.timers.vacancy_timeout()
+            + if self.is_new_or_given_back() { 2 * self.probes(round).duration() } else { 0 }
     }
 
-    /// How long this process waits for the better candidates to take an address. `probing` is how long those candidates need to probe a new
+    /// How long this process waits for the better candidates to take an address. `probing_time` is how long those candidates need to probe a new
     /// address.
-    fn turn(&self, holder: Option<ProcessId>, probing: Millis, round: &Round<'_>) -> Millis {
+    fn delay_until_turn(&self, holder: Option<ProcessId>, probing_time: Millis, round: &Round<'_>) -> Millis {
         let interval = round.timers.interval;
         // Peers do not report their attachment. So a node whose attachment is worse than the last holder's lets all other candidates go
         // first.
         let is_less_attached = self.setup.attachment < self.last_attachment;
-        let handicap = if is_less_attached { (LAST_TURN as Millis + 1) * interval } else { 0 };
+        let extra_delay = if is_less_attached { (LAST_TURN as Millis + 1) * interval } else { 0 };
         // The node that last held the address gets the first chance to take it again, for example after an upgrade or a restart of the
         // switch.
         let head_start = match self.last_holder.filter(|node| self.placement(*node).is_some()) {
-            Some(node) if node == round.own.node => return handicap,
-            Some(node) if round.successor_on(node, holder).is_some() => round.timers.timeout,
+            Some(node) if node == round.own.node => return extra_delay,
+            Some(node) if round.best_peer_health_on(node, holder).is_some() => round.timers.timeout,
             // Candidates that started together get time to discover each other first.
             _ if self.last_holder.is_none() => interval,
             _ => 0,
@@ -328,32 +356,35 @@ impl Address {
         let candidates = self.candidates().map(|candidate| candidate.node);
         let own_place = candidates.clone().take_while(|node| *node != round.own.node).count();
         let is_before = |(place, node): &(usize, _)| {
-            let health = round.successor_on(*node, holder).filter(|_| *place != own_place);
+            let health = round.best_peer_health_on(*node, holder).filter(|_| *place != own_place);
             health.is_some_and(|health| (health, Reverse(*place)) > (round.health, Reverse(own_place)))
         };
         let turn = candidates.enumerate().filter(is_before).take(LAST_TURN).count();
-        handicap + head_start + turn as Millis * interval + if turn >= EARLY_TURNS { probing } else { 0 }
+        extra_delay
+            + head_start
+            + turn as Millis * interval
+            + if turn >= EARLY_TURNS { probing_time } else { 0 }
     }
 
-    fn take(&mut self, term: Term, replaced: Option<Holder>, round: &mut Round<'_>) -> Phase {
+    fn take(&mut self, term: TermChoice, replaced: Option<Holder>, round: &mut Round<'_>) -> Phase {
         self.record_move(round.own.node, round.now);
         round.next = round.now;
         self.outranks = None;
         self.competing_since = None;
-        Phase::Holding(Hold {
+        Phase::Holding(HolderState {
             term: match term {
-                Term::Next => self.next_term(replaced),
-                Term::Lowest => 0,
+                TermChoice::Next => self.next_term(replaced),
+                TermChoice::Lowest => 0,
             },
             intent: Intent::Keep,
             rank: self.rank(round),
-            taken: round.now,
+            taken_at: round.now,
             releasing_since: None,
             series_began: round.now,
             series_sent: 0,
             must_repeat: false,
-            defended: round.now,
-            probed: round.now,
+            last_defended: round.now,
+            rivals_last_probed: round.now,
             beaten_by: None,
             ignored_since: None,
         })

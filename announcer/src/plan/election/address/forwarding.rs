@@ -1,8 +1,8 @@
 //! Tracks which nodes may still have connections to an address, and computes the rules that forward the packets of those connections to
 //! these nodes.
 //!
-//! If a packet belongs to no connection that the holder knows, the holder offers the packet to each previous holder in turn. A previous
-//! holder that does not know the connection either sends the packet back. If all of them send it back, the holder handles the packet as it
+//! If a packet belongs to no connection that the holder knows, the holder offers the packet to each previous holder in turn. If a previous
+//! holder does not know the connection, it sends the packet back. If all of them send it back, the holder handles the packet as it
 //! would without forwarding. The holder's heartbeats list the previous holders.
 //!
 //! A node is removed from that list after an hour, or about two seconds after its kernel stops answering ARP or NDP. Under the `Local`
@@ -35,14 +35,14 @@ use crate::plan::model::{Forward, LinkId, NodeId, Stage};
 use crate::plan::timers::Millis;
 
 /// For how long a node counts as a previous holder.
-const LIFETIME: Millis = 3_600_000;
+const PREVIOUS_HOLDER_LIFETIME: Millis = 3_600_000;
 /// How long a move waits for its rules while the last holder's node still serves the clients.
 const INSTALL_TIMEOUT: Millis = 2000;
 /// How long after a move the last holder may still offer packets, because it has not replaced its rules yet.
-const OVERLAP: Millis = 2000;
+const RULE_OVERLAP: Millis = 2000;
 
 #[derive(Debug, Clone, Copy)]
-struct Previous {
+struct PreviousHolder {
     node: NodeId,
     expiry: Millis,
     /// Packets are forwarded to the node only once it has been heard at this time or later.
@@ -53,7 +53,7 @@ struct Previous {
 pub(super) struct Forwarding {
     /// The previous holders. The oldest comes first, because the newest previous holder is the last to install its rule for sending packets
     /// back.
-    previous: Vec<Previous>,
+    previous: Vec<PreviousHolder>,
     /// The most recent non-empty list of the address's links. Rules are kept during a loss of carrier, because packets arrive again before
     /// the kernel reports that the carrier is back.
     pub(super) links: Vec<LinkId>,
@@ -70,7 +70,11 @@ impl Forwarding {
     pub(super) fn adopt(&mut self, listed: impl Iterator<Item = NodeId>, now: Millis) {
         let adopted = listed.take(Forward::MAX_PREVIOUS).map(|node| {
             let known = self.previous.iter().find(|known| known.node == node);
-            Previous { node, expiry: known.map_or(now + LIFETIME, |known| known.expiry), confirm_from: 0 }
+            PreviousHolder {
+                node,
+                expiry: known.map_or(now + PREVIOUS_HOLDER_LIFETIME, |known| known.expiry),
+                confirm_from: 0,
+            }
         });
         self.previous = adopted.collect();
     }
@@ -78,13 +82,13 @@ impl Forwarding {
 
 impl Address {
     /// Returns the previous holders as they will be after the node `to` has taken the address.
-    fn previous_after_move(&self, to: NodeId, now: Millis) -> Vec<Previous> {
+    fn previous_after_move(&self, to: NodeId, now: Millis) -> Vec<PreviousHolder> {
         let mut all = self.forwarding.previous.clone();
         all.retain(|previous| previous.node != to && Some(previous.node) != self.last_holder);
         if let Some(node) = self.last_holder.filter(|node| *node != to) {
-            all.push(Previous {
+            all.push(PreviousHolder {
                 node,
-                expiry: now + LIFETIME,
+                expiry: now + PREVIOUS_HOLDER_LIFETIME,
                 confirm_from: self.competing_since.unwrap_or(0),
             });
         }
@@ -109,7 +113,7 @@ impl Address {
         let mut targets = rules.iter().flat_map(|rule| &rule.previous);
         let is_served =
             self.vacant_since.is_none() || targets.any(|(node, _)| Some(*node) == self.last_holder);
-        let timeout = if is_served { INSTALL_TIMEOUT } else { round.timers.probe() };
+        let timeout = if is_served { INSTALL_TIMEOUT } else { round.timers.probe_timeout() };
         rules.iter().all(is_installed) || round.is_due(since + timeout)
     }
 
@@ -118,15 +122,15 @@ impl Address {
         self.forwarding.previous.retain(|previous| !round.is_due(previous.expiry));
         let mut rules = Vec::new();
         // A new process has not heard all nodes yet, so its rules would differ from the rules of the process that it replaces.
-        let is_new = round.stage == Stage::Starting && self.forwarding.rules.is_empty();
-        if (self.last_holder == Some(own) && !is_new) || self.installing_since.is_some() {
+        let is_new_process = round.stage == Stage::Starting && self.forwarding.rules.is_empty();
+        if (self.last_holder == Some(own) && !is_new_process) || self.installing_since.is_some() {
             let mut previous = self.previous_after_move(own, round.now);
             rules = self.holder_rules(address, &mut previous, round);
             if self.last_holder == Some(own) {
                 self.forwarding.previous = previous;
             }
         }
-        if matches!(self.phase, Phase::Holding(hold) if !round.is_due(hold.taken + OVERLAP)) {
+        if matches!(self.phase, Phase::Holding(hold) if !round.is_due(hold.taken_at + RULE_OVERLAP)) {
             for rule in &mut rules {
                 rule.holder =
                     self.forwarding.rules.iter().find(|old| old.link == rule.link).and_then(|old| old.holder);
@@ -162,29 +166,29 @@ impl Address {
     fn holder_rules(
         &self,
         address: IpAddr,
-        previous: &mut Vec<Previous>,
+        previous: &mut Vec<PreviousHolder>,
         round: &mut Round<'_>,
     ) -> Vec<Forward> {
-        previous.retain(|one| self.endpoint_behind(one.node).is_some());
+        previous.retain(|one| self.best_endpoint_on(one.node).is_some());
         let mut rules = Vec::new();
         let mut states = Vec::new();
         for &link in &self.forwarding.links {
             let mut targets = Vec::new();
-            let mut last = None;
-            for &Previous { node, confirm_from, .. } in &*previous {
+            let mut non_returning_target = None;
+            for &PreviousHolder { node, confirm_from, .. } in &*previous {
                 let Some((hop, state)) = round.check_hop(address, link, node, confirm_from) else { continue };
                 states.push((node, state));
                 match state {
-                    _ if self.has_lost_cluster(node, round) => {}
-                    HopState::Returns => targets.push((node, hop)),
+                    _ if self.has_lost_api_server(node, round) => {}
+                    HopState::ReturnsPacket => targets.push((node, hop)),
                     // Without a serving endpoint, the node's proxy would drop an unknown packet, and the client would get no reset.
-                    HopState::Keeps if self.endpoint_behind(node) > Some(Endpoint::NotServing) => {
-                        last = Some((node, hop));
+                    HopState::KeepsPacket if self.best_endpoint_on(node) > Some(Endpoint::NotServing) => {
+                        non_returning_target = Some((node, hop));
                     }
-                    HopState::Keeps | HopState::Unconfirmed | HopState::Gone => {}
+                    HopState::KeepsPacket | HopState::Unconfirmed | HopState::Gone => {}
                 }
             }
-            targets.extend(last);
+            targets.extend(non_returning_target);
             if !targets.is_empty() {
                 rules.push(Forward { address, link, previous: targets, holder: None });
             }
@@ -197,14 +201,14 @@ impl Address {
     }
 
     /// Whether neither the kubelet nor the announcer of a node reaches the API server. Such a node is unlikely to reach the pods either.
-    fn has_lost_cluster(&self, node: NodeId, round: &Round<'_>) -> bool {
+    fn has_lost_api_server(&self, node: NodeId, round: &Round<'_>) -> bool {
         self.setup.eligible.unready_nodes.contains(&node)
-            && round.successor_on(node, None).is_none_or(|health| !health.is_fresh)
+            && round.best_peer_health_on(node, None).is_none_or(|health| !health.is_fresh)
     }
 
     /// The state of the best endpoint to which a node's proxy can deliver. Under the `Cluster` policy, every node counts as having a ready
     /// endpoint.
-    fn endpoint_behind(&self, node: NodeId) -> Option<Endpoint> {
+    fn best_endpoint_on(&self, node: NodeId) -> Option<Endpoint> {
         let endpoints = self.setup.eligible.local_endpoints.as_ref();
         endpoints.map_or(Some(Endpoint::Ready), |all| all.get(&node).copied())
     }

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use super::{Address, Hold, RIVAL_PROBE, should_offer};
+use super::{Address, HolderState, RIVAL_PROBE_INTERVAL, should_offer};
 use crate::plan::election::peers::PeerClaim;
-use crate::plan::election::round::{Notice, Round};
+use crate::plan::election::round::{OutgoingFrame, Round};
 use crate::plan::model::{Holder, Intent, Stage};
 use crate::plan::timers::Millis;
 
@@ -15,13 +15,13 @@ const NDP_SERIES: &[Millis] = &[0, 1000, 5000];
 
 impl Address {
     /// Advances the holder's state. Returns `None` if this process stops answering for the address.
-    pub(super) fn hold(
+    pub(super) fn advance_holder(
         &mut self,
         address: IpAddr,
-        mut hold: Hold,
+        mut hold: HolderState,
         claims: &[PeerClaim],
         round: &mut Round<'_>,
-    ) -> Option<Hold> {
+    ) -> Option<HolderState> {
         if self.setup.links.is_empty() || self.setup.eligible.candidates.is_empty() {
             return None;
         }
@@ -38,11 +38,11 @@ impl Address {
             // Only after a planned move is it certain that the neighbours have cached the winner's MAC address. In every other case,
             // `has_yielded` tells the winner to announce the address again.
             round.has_yielded |= hold.intent == Intent::Keep || hold.beaten_by.is_none();
-            self.is_overruled = true;
+            self.is_cache_suspect = true;
             return None;
         }
         hold.releasing_since = (!is_candidate).then(|| hold.releasing_since.unwrap_or(round.now));
-        if hold.releasing_since.is_some_and(|since| round.is_due(since + round.timers.handover())) {
+        if hold.releasing_since.is_some_and(|since| round.is_due(since + round.timers.handover_timeout())) {
             return None;
         }
         // A holder with term 0 may be cut off. It takes a regular term once it has been connected for so long that it would have heard a
@@ -54,8 +54,10 @@ impl Address {
         } else {
             round.peers.connected_on_since(round.own.node, &self.setup.links)
         };
-        let connected_since = connected_since.map(|since| since.max(hold.taken + round.timers.silence()));
-        if hold.term == 0 && connected_since.is_some_and(|since| round.is_due(since + round.timers.vacancy()))
+        let connected_since =
+            connected_since.map(|since| since.max(hold.taken_at + round.timers.silence_timeout()));
+        if hold.term == 0
+            && connected_since.is_some_and(|since| round.is_due(since + round.timers.vacancy_timeout()))
         {
             hold.term = self.next_term(None);
         }
@@ -67,7 +69,7 @@ impl Address {
     /// Resolves a conflict with other holders, and returns whether this process must give up the address.
     ///
     /// Between holders on the same link, the higher term wins. So if this process has the better attachment, it raises its term.
-    fn must_yield(&mut self, hold: &mut Hold, claims: &[PeerClaim], round: &mut Round<'_>) -> bool {
+    fn must_yield(&mut self, hold: &mut HolderState, claims: &[PeerClaim], round: &mut Round<'_>) -> bool {
         let is_releasing = hold.intent == Intent::Release;
         let mut is_ignored = false;
         for other in claims.iter().filter(|other| other.is_current) {
@@ -94,10 +96,12 @@ impl Address {
         }
         hold.ignored_since = is_ignored.then(|| hold.ignored_since.unwrap_or(round.now));
         hold.beaten_by.is_some()
-            || hold.ignored_since.is_some_and(|since| round.is_due(since + 2 * round.timers.silence()))
+            || hold
+                .ignored_since
+                .is_some_and(|since| round.is_due(since + 2 * round.timers.silence_timeout()))
     }
 
-    fn announce(&self, address: IpAddr, hold: &mut Hold, round: &mut Round<'_>) {
+    fn announce(&self, address: IpAddr, hold: &mut HolderState, round: &mut Round<'_>) {
         let series = if address.is_ipv4() { ARP_SERIES } else { NDP_SERIES };
         let next = series.get(hold.series_sent).map(|delay| hold.series_began + delay);
         if next.or(hold.must_repeat.then_some(round.now)).is_some_and(|time| round.may_send_at(time)) {
@@ -105,9 +109,9 @@ impl Address {
             // If the host that had the address earlier returns, it would treat a multicast announcement as a conflict, even before it has
             // sent anything itself. Unicast avoids that, but can miss a client. Only IPv6 guarantees that a missed client soon resolves the
             // address again, so only IPv6 uses unicast.
-            match self.absent_host(round.peers).filter(|_| address.is_ipv6()) {
+            match self.earlier_foreign_host(round.peers).filter(|_| address.is_ipv6()) {
                 Some(host) => round.announce_except_to(host, address, &self.setup.links, holder),
-                None => round.send(address, &self.setup.links, Notice::Announce(holder, None)),
+                None => round.send(address, &self.setup.links, OutgoingFrame::Announce(holder, None)),
             }
             hold.series_sent += 1;
             hold.must_repeat = false;
@@ -115,14 +119,16 @@ impl Address {
     }
 
     /// Finds out whether a second host still answers, or the earlier user of the address has returned.
-    fn probe_rivals(&mut self, address: IpAddr, hold: &mut Hold, round: &mut Round<'_>) {
-        self.rival = self.rival.filter(|rival| round.now < rival.heard + 3 * RIVAL_PROBE);
-        let hosts = [self.rival.map(|rival| rival.mac), self.absent_host(round.peers)];
-        if hosts.iter().any(Option::is_some) && round.may_send_at(hold.probed + RIVAL_PROBE) {
+    fn probe_rivals(&mut self, address: IpAddr, hold: &mut HolderState, round: &mut Round<'_>) {
+        self.rival = self.rival.filter(|rival| round.now < rival.heard + 3 * RIVAL_PROBE_INTERVAL);
+        let hosts = [self.rival.map(|rival| rival.mac), self.earlier_foreign_host(round.peers)];
+        if hosts.iter().any(Option::is_some)
+            && round.may_send_at(hold.rivals_last_probed + RIVAL_PROBE_INTERVAL)
+        {
             for mac in hosts.into_iter().flatten() {
-                round.send(address, &self.setup.links, Notice::Probe(Some(mac)));
+                round.send(address, &self.setup.links, OutgoingFrame::Probe(Some(mac)));
             }
-            hold.probed = round.now;
+            hold.rivals_last_probed = round.now;
         }
     }
 }

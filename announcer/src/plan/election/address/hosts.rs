@@ -32,7 +32,7 @@
 
 use std::net::IpAddr;
 
-use super::{Address, PROBE_AGAIN, Phase, RIVAL_PROBE, Rival};
+use super::{Address, Phase, REPROBE_INTERVAL, RIVAL_PROBE_INTERVAL, Rival};
 use crate::plan::election::peers::Peers;
 use crate::plan::election::round::Round;
 use crate::plan::model::{Host, Mac};
@@ -41,7 +41,7 @@ use crate::plan::timers::Millis;
 /// The shortest time between two announcements that defend an address against a conflicting host, as in RFC 5227.
 const DEFENCE_INTERVAL: Millis = 10_000;
 /// Under RFC 5227, a host sends its next probe or begins to use the address within 2 s.
-const HOST_CHECK: Millis = 2500;
+const CONFLICT_CHECK_DURATION: Millis = 2500;
 /// How often probes from other hosts may delay the first announcement. A host that wants an address sends three probes. A device that keeps
 /// probing beyond this limit is only monitoring which addresses are in use.
 const MAX_DELAYS: u8 = 6;
@@ -51,43 +51,44 @@ impl Address {
     pub(in crate::plan::election) fn hear_rival(&mut self, Host { mac, node }: Host, now: Millis) {
         // A switch with ARP suppression replies on behalf of a node, so a node's MAC address does not mean that a host has returned.
         if self.earlier_user == Some(mac) && node.is_none() && self.last_holder.is_some() {
-            self.leave_to(mac, now, PROBE_AGAIN);
+            self.yield_to_host(mac, now, REPROBE_INTERVAL);
         } else if let Phase::Holding(hold) = &mut self.phase
-            && now >= hold.defended + DEFENCE_INTERVAL
+            && now >= hold.last_defended + DEFENCE_INTERVAL
         {
-            hold.defended = now;
+            hold.last_defended = now;
             hold.must_repeat = true;
         }
         // If several hosts answer, the host with the lowest MAC address is reported, so that the report does not keep changing.
-        let known = self.rival.filter(|known| known.mac < mac && now < known.heard + 2 * RIVAL_PROBE);
+        let known =
+            self.rival.filter(|known| known.mac < mac && now < known.heard + 2 * RIVAL_PROBE_INTERVAL);
         self.rival = known.or(Some(Rival { mac, heard: now }));
-        if self.is_new() {
+        if self.is_new_or_given_back() {
             self.blocked_by = Some(mac);
             if matches!(self.phase, Phase::Probing { .. }) {
-                self.phase = Phase::Waiting { since: now + PROBE_AGAIN };
+                self.phase = Phase::Waiting { since: now + REPROBE_INTERVAL };
             }
         }
     }
 
     /// Records that a host is checking the address for conflicts before using it. A reply or an ARP probe from this node would make that
     /// host give up the address.
-    pub(in crate::plan::election) fn hear_check(&mut self, Host { mac, node }: Host, now: Millis) {
+    pub(in crate::plan::election) fn hear_conflict_check(&mut self, Host { mac, node }: Host, now: Millis) {
         if self.earlier_user == Some(mac) || (self.blocked_by == Some(mac) && node.is_none()) {
-            self.leave_to(mac, now, HOST_CHECK);
-        } else if self.is_new() && node.is_none() && self.delays < MAX_DELAYS {
-            self.delays += 1;
-            self.next_check = now + HOST_CHECK;
-            self.phase = Phase::Waiting { since: self.next_check };
+            self.yield_to_host(mac, now, CONFLICT_CHECK_DURATION);
+        } else if self.is_new_or_given_back() && node.is_none() && self.conflict_check_delays < MAX_DELAYS {
+            self.conflict_check_delays += 1;
+            self.next_standby_probe = now + CONFLICT_CHECK_DURATION;
+            self.phase = Phase::Waiting { since: self.next_standby_probe };
         }
     }
 
     /// Returns the host that used the address before the announcers, unless that host is a node. On a node, the earlier user was most
     /// likely another load balancer, which is not expected to return.
-    pub(super) fn absent_host(&self, peers: &Peers) -> Option<Mac> {
+    pub(super) fn earlier_foreign_host(&self, peers: &Peers) -> Option<Mac> {
         self.earlier_user.filter(|mac| peers.node_of(*mac).is_none())
     }
 
-    fn leave_to(&mut self, mac: Mac, now: Millis, pause: Millis) {
+    fn yield_to_host(&mut self, mac: Mac, now: Millis, pause: Millis) {
         self.phase = Phase::Waiting { since: now + pause };
         self.last_holder = None;
         self.blocked_by = Some(mac);

@@ -34,11 +34,11 @@ use crate::plan::rank::{Attachment, Placement, ProxyState, Rank};
 use crate::plan::timers::{Millis, Timers};
 
 /// The time between two probes of an address if a host answers for the address but no heartbeats arrive from that host.
-const PROBE_AGAIN: Millis = 1000;
+const REPROBE_INTERVAL: Millis = 1000;
 /// The time between two probes of a host that answers for a held address. The host is forgotten after three intervals without a reply.
-const RIVAL_PROBE: Millis = 3000;
+const RIVAL_PROBE_INTERVAL: Millis = 3000;
 /// Real terms stay far below this limit. A higher term is not remembered, because the terms that follow it could soon reach `u32::MAX`.
-const PLAUSIBLE_TERM: u32 = u32::MAX / 2;
+const MAX_PLAUSIBLE_TERM: u32 = u32::MAX / 2;
 
 /// The inputs of an address's election, which come from the cluster's objects and this node's interfaces.
 #[derive(Debug, Clone, Default)]
@@ -73,30 +73,30 @@ enum Phase {
         since: Millis,
         next_probe: Millis,
     },
-    Holding(Hold),
+    Holding(HolderState),
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Hold {
+struct HolderState {
     term: u32,
     intent: Intent,
     rank: Rank,
-    taken: Millis,
+    taken_at: Millis,
     releasing_since: Option<Millis>,
     /// When the current series of announcements began, and how many of them were sent.
     series_began: Millis,
     series_sent: usize,
     /// Whether a single announcement is due, outside a series.
     must_repeat: bool,
-    defended: Millis,
-    probed: Millis,
+    last_defended: Millis,
+    rivals_last_probed: Millis,
     /// A stronger holder whose ARP or NDP message has arrived.
     beaten_by: Option<Holder>,
     /// The time since which a weaker holder has kept the address although this process claims it.
     ignored_since: Option<Millis>,
 }
 
-impl Hold {
+impl HolderState {
     const fn restart_series(&mut self, now: Millis) {
         self.series_began = now;
         self.series_sent = 0;
@@ -134,14 +134,14 @@ pub(super) struct Address {
     /// The holder that this process outranks, and since when.
     outranks: Option<(ProcessId, Millis)>,
     /// Whether this process has lost the address since the candidates last changed, which suggests that its cache is wrong.
-    is_overruled: bool,
+    is_cache_suspect: bool,
     /// A peer that answered for the address, and the time until which that peer counts as its holder.
     answered: Option<(Holder, Millis)>,
     last_answer: Option<Millis>,
     /// The earliest time for the next probe while this process is not trying to take the address.
-    next_check: Millis,
+    next_standby_probe: Millis,
     /// How many conflict checks by other hosts have delayed the first announcement of the address.
-    delays: u8,
+    conflict_check_delays: u8,
     rival: Option<Rival>,
     /// The host that kept the announcers from taking the address.
     blocked_by: Option<Mac>,
@@ -170,7 +170,7 @@ impl Address {
             // The kernel can report a loss of carrier so late that this process has mistaken it for a failure of the holder.
             self.record_move(node, now);
         }
-        self.is_overruled &= setup.eligible.candidates == self.setup.eligible.candidates;
+        self.is_cache_suspect &= setup.eligible.candidates == self.setup.eligible.candidates;
         self.setup = setup;
     }
 
@@ -181,17 +181,17 @@ impl Address {
 
     pub(super) const fn term(&self) -> Option<u32> {
         match self.phase {
-            Phase::Holding(Hold { term, beaten_by: None, .. }) => Some(term),
+            Phase::Holding(HolderState { term, beaten_by: None, .. }) => Some(term),
             _ => None,
         }
     }
 
     pub(super) fn claim(&self) -> Option<Claim> {
         match self.phase {
-            Phase::Holding(Hold { term, intent, rank, .. }) => {
+            Phase::Holding(HolderState { term, intent, rank, .. }) => {
                 Some(Claim::Holds { term, intent, rank: Some(rank) })
             }
-            _ => self.rival.filter(|_| self.is_new()).map(|rival| Claim::Conflict(rival.mac)),
+            _ => self.rival.filter(|_| self.is_new_or_given_back()).map(|rival| Claim::Conflict(rival.mac)),
         }
     }
 
@@ -222,7 +222,7 @@ impl Address {
     pub(super) fn refresh(&mut self, peers: &Peers) {
         // If the host that had the address earlier returns, it would treat the announcement as a conflict, even before it has sent anything
         // itself.
-        if self.absent_host(peers).is_none()
+        if self.earlier_foreign_host(peers).is_none()
             && let Phase::Holding(hold) = &mut self.phase
         {
             hold.must_repeat |= hold.rank.receives;
@@ -230,7 +230,7 @@ impl Address {
     }
 
     pub(super) fn remember_term(&mut self, term: u32) {
-        if term < PLAUSIBLE_TERM {
+        if term < MAX_PLAUSIBLE_TERM {
             self.highest_term = self.highest_term.max(term);
         }
     }
@@ -254,8 +254,8 @@ impl Address {
             _ => {}
         }
         let was_requested = matches!(self.phase, Phase::Probing { .. });
-        let valid = if was_requested { PROBE_AGAIN.max(timers.timeout) } else { timers.timeout };
-        self.answered = Some((other, now + valid));
+        let lifetime = if was_requested { REPROBE_INTERVAL.max(timers.timeout) } else { timers.timeout };
+        self.answered = Some((other, now + lifetime));
     }
 
     fn candidates(&self) -> impl Iterator<Item = &Candidate> + Clone {
@@ -264,7 +264,7 @@ impl Address {
 
     /// Whether a running peer could take the address over.
     pub(super) fn has_successor(&self, peers: &Peers) -> bool {
-        self.candidates().any(|candidate| peers.on(candidate.node, Stage::Running).next().is_some())
+        self.candidates().any(|candidate| peers.processes_on(candidate.node, Stage::Running).next().is_some())
     }
 
     /// The placement of a node, if it is a candidate.
@@ -294,7 +294,8 @@ impl Address {
             self.answered = None;
         }
         if let Phase::Holding(hold) = self.phase {
-            self.phase = self.hold(address, hold, &claims, round).map_or(Phase::Standby, Phase::Holding);
+            self.phase =
+                self.advance_holder(address, hold, &claims, round).map_or(Phase::Standby, Phase::Holding);
         }
         if !matches!(self.phase, Phase::Holding(_)) {
             match claim {
@@ -337,7 +338,7 @@ impl Address {
     ) -> ElectionResult {
         let peers = round.peers;
         let rival = self.rival.map(|rival| peers.host(rival.mac));
-        if let Phase::Holding(Hold { rank, term, .. }) = self.phase {
+        if let Phase::Holding(HolderState { rank, term, .. }) = self.phase {
             self.set_holder(Holder { term, process: round.own }, rank.attachment, round.now);
             let is_attached = rank.attachment == Attachment::Attached;
             let caveat = if round.links.is_cut_off(&self.setup.links) {
@@ -358,8 +359,8 @@ impl Address {
             let rank = claim.and_then(|claim| claim.rank);
             let attachment = rank.map_or(self.setup.attachment, |rank| rank.attachment);
             self.electing_since = None;
-            // A holder that fell back to its default route is no evidence that no other host uses the address on the link to which the
-            // address belongs.
+            // A holder that fell back to its default route has not probed the link to which the address belongs. Another host may still
+            // use the address there, so such a holder is not recorded.
             if attachment >= self.setup.attachment {
                 self.set_holder(holder, attachment, round.now);
             }
@@ -372,7 +373,7 @@ impl Address {
         }
         let since = *self.electing_since.get_or_insert(round.now);
         let conflict = rival.or_else(|| peers.conflicts(address).next().map(|(_, mac)| peers.host(mac)));
-        if let Some(host) = conflict.filter(|_| self.is_new()) {
+        if let Some(host) = conflict.filter(|_| self.is_new_or_given_back()) {
             self.electing_since = None;
             return ElectionResult::Conflict(host);
         }

@@ -1,4 +1,4 @@
-//! Tests random topologies and faults. If any node could serve an address, the clients of that address must be served within `BOUND`.
+//! Tests random topologies and faults. If any node could serve an address, the clients of that address must be served within `MAX_OUTAGE`.
 //!
 //! `ELECTION_SEEDS=10000` runs more seeds, and `ELECTION_SEEDS=7..8` replays only seed 7.
 
@@ -9,12 +9,12 @@ use rand::RngExt as _;
 
 use super::world::{LAN, SIDE, Service, World, ipv4, ipv6};
 use crate::plan::candidates::Endpoint;
-use crate::plan::election::REFRESH;
+use crate::plan::election::REANNOUNCE_INTERVAL;
 use crate::plan::model::{ElectionResult, NodeId};
 use crate::plan::timers::Millis;
 
 /// The longest outage that one fault may cause.
-const BOUND: Millis = 15_000;
+const MAX_OUTAGE: Millis = 15_000;
 const FAULTS: usize = 8;
 
 fn seeds() -> Range<u64> {
@@ -25,7 +25,7 @@ fn seeds() -> Range<u64> {
 
 /// Every fourth cluster includes announcers of release 0.2, which has no ranks. Such a cluster gets only the faults that the older release
 /// could handle.
-const fn is_mixed(seed: u64) -> bool {
+const fn has_mixed_releases(seed: u64) -> bool {
     seed % 4 == 3
 }
 
@@ -40,8 +40,8 @@ fn topology(seed: u64) -> World {
     world.clients_send_requests = true;
     world.has_gateway = world.random.random_bool(0.8);
     for node in world.nodes.values_mut() {
-        node.is_unranked = is_mixed(seed) && world.random.random();
-        node.has_side_link = is_mixed(seed) || world.random.random();
+        node.is_unranked = has_mixed_releases(seed) && world.random.random();
+        node.has_side_link = has_mixed_releases(seed) || world.random.random();
         node.lacks_ipv6 = world.random.random_bool(0.2);
         node.cannot_forward = world.random.random_bool(0.2);
     }
@@ -64,10 +64,10 @@ fn move_endpoints(world: &mut World, address: IpAddr) {
 }
 
 /// Starts or ends a fault, and describes it.
-fn inject(world: &mut World, seed: u64) -> String {
+fn inject_fault(world: &mut World, seed: u64) -> String {
     let node = world.random.random_range(0..world.nodes.len() as u64);
     let pause = world.now + world.random.random_range(400..3000);
-    let kinds = if is_mixed(seed) {
+    let kinds = if has_mixed_releases(seed) {
         7
     } else if has_rivals(seed) {
         9
@@ -79,7 +79,7 @@ fn inject(world: &mut World, seed: u64) -> String {
         0 => world.kill(node),
         1 => world.terminate(node),
         2 => world.start_all(),
-        3 => world.on(node).for_each(|process| process.paused_until = pause),
+        3 => world.processes_on(node).for_each(|process| process.paused_until = pause),
         4 => world.edit_node(node, |node| node.is_cordoned ^= true),
         5 => move_endpoints(world, ipv4(LAN, 2)),
         6 => move_endpoints(world, ipv4(SIDE, 2)),
@@ -113,16 +113,16 @@ fn check(world: &World, address: IpAddr) -> Result<(), &'static str> {
             Err("it was taken from another host")
         };
     }
-    let with_api = || world.processes.values().filter(|process| !world.nodes[&process.node].is_stale);
-    let could_be_served = with_api().any(|process| delivers(world, process.node, address));
-    if world.is_reached(address) && delivers(world, world.cache[&address], address) {
+    let with_fresh_cache = || world.processes.values().filter(|process| !world.nodes[&process.node].is_stale);
+    let could_be_served = with_fresh_cache().any(|process| delivers(world, process.node, address));
+    if world.is_reached(address) && delivers(world, world.client_cache[&address], address) {
         return Ok(());
     }
     if could_be_served {
         return Err("its clients are not served");
     }
     // These processes write the condition as `True`, without any caveat in the message.
-    let mut confident = with_api().filter(|process| {
+    let mut reporting_success = with_fresh_cache().filter(|process| {
         matches!(
             process.election_results[&address],
             ElectionResult::Held { caveat: None, is_doubtful: false, .. }
@@ -130,7 +130,7 @@ fn check(world: &World, address: IpAddr) -> Result<(), &'static str> {
     });
     // A node that hears other nodes cannot know that a partition or a one-way fault hides it from the clients.
     let cannot_know = |node: u64| world.nodes[&node].is_cut || world.nodes[&node].is_mute;
-    if confident.any(|process| !cannot_know(process.node)) {
+    if reporting_success.any(|process| !cannot_know(process.node)) {
         return Err("it is reported as announced, but not served");
     }
     Ok(())
@@ -145,7 +145,7 @@ fn run(seed: u64) -> Result<(), String> {
             check(&world, *address).map_err(|problem| {
                 let election_results: Vec<_> =
                     world.processes.values().map(|one| (one.node, &one.election_results[address])).collect();
-                let cached = world.cache.get(address);
+                let cached = world.client_cache.get(address);
                 format!(
                     "seed {seed}: {address}: {problem}\n{history:?}\n{election_results:?}\n{cached:?}\n{:?}",
                     world.nodes
@@ -154,12 +154,12 @@ fn run(seed: u64) -> Result<(), String> {
         }
         let mute_nodes = |world: &World| world.nodes.values().filter(|node| node.is_mute).count();
         let mute_before = mute_nodes(&world);
-        history.push(inject(&mut world, seed));
+        history.push(inject_fault(&mut world, seed));
         // A sole candidate cannot know that its announcements were dropped: it receives frames throughout, and nothing acknowledges an
         // announcement. In this simulation only an announcement repairs the clients' neighbour entry, so wait for the periodic
         // announcement.
         let can_send_again = mute_nodes(&world) < mute_before;
-        world.run(if can_send_again { REFRESH + BOUND } else { BOUND });
+        world.run(if can_send_again { REANNOUNCE_INTERVAL + MAX_OUTAGE } else { MAX_OUTAGE });
     }
     Ok(())
 }
@@ -171,7 +171,7 @@ fn a_node_with_a_fresh_cache_replaces_a_failed_holder_before_a_stale_node() {
 }
 
 #[test]
-fn a_lone_holder_announces_when_it_receives_again() {
+fn a_lone_holder_announces_again_once_it_can_receive_frames() {
     run(2600).unwrap();
     run(3830).unwrap();
 }

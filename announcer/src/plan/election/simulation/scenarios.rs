@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use rand::RngExt as _;
 
-use super::world::{LAN, RIVAL, SETTLE, SIDE, Service, World, ipv4, neighbour};
+use super::world::{LAN, RIVAL, SETTLE_TIME, SIDE, Service, World, ipv4, neighbour};
 use crate::plan::candidates::Endpoint::{NotServing, Ready, Terminating};
-use crate::plan::election::REFRESH;
+use crate::plan::election::REANNOUNCE_INTERVAL;
 use crate::plan::model::{
     Caveat, Claim, ElectionResult, Families, Forward, Heartbeat, Host, Intent, Mac, NodeId, Page, ProcessId,
     Stage,
@@ -19,7 +19,7 @@ fn first_address() -> IpAddr {
 /// A world with one address, and the node that holds it.
 fn with_holder(nodes: u64) -> (World, u64) {
     let world = World::settled(0, nodes, 1);
-    let holder = world.cache[&first_address()];
+    let holder = world.client_cache[&first_address()];
     (world, holder)
 }
 
@@ -34,7 +34,7 @@ fn after_any_faults_each_address_has_one_holder_and_announcements_stop() {
         let mut world = World::new(seed, nodes, 4);
         world.has_gateway = seed % 3 != 0;
         world.start_all();
-        world.run(seed % 2 * SETTLE);
+        world.run(seed % 2 * SETTLE_TIME);
         for _ in 0..12 {
             let node = world.random.random_range(0..nodes);
             let resume = world.now + world.random.random_range(50..2000);
@@ -42,7 +42,7 @@ fn after_any_faults_each_address_has_one_holder_and_announcements_stop() {
                 0 => world.loss = world.random.random_range(0.0..0.6),
                 1 => world.edit_node(node, |node| node.is_cut = true),
                 2 => world.edit_nodes(|node| node.is_cut = false),
-                3 => world.on(node).for_each(|process| process.paused_until = resume),
+                3 => world.processes_on(node).for_each(|process| process.paused_until = resume),
                 4 => world.kill(node),
                 5 => world.start(node),
                 6 => world.terminate(node),
@@ -55,35 +55,35 @@ fn after_any_faults_each_address_has_one_holder_and_announcements_stop() {
         world.loss = 0.0;
         world.blocks_heartbeats = false;
         world.edit_nodes(|node| node.is_cut = false);
-        world.run(SETTLE);
+        world.run(SETTLE_TIME);
         world.settle();
         assert!(world.services.keys().all(|address| world.holders(*address).len() == 1), "seed {seed}");
         // A holder that was cut off together with its peers cannot know that the gateway has cached another holder.
-        world.run(if world.is_consistent() { 0 } else { REFRESH });
-        assert!(world.is_consistent(), "seed {seed}");
-        let notices = world.notices;
+        world.run(if world.clients_reach_all_addresses() { 0 } else { REANNOUNCE_INTERVAL });
+        assert!(world.clients_reach_all_addresses(), "seed {seed}");
+        let outgoing_frames = world.outgoing_frames;
         world.run_without_gap(5000);
-        assert!(world.notices <= notices + world.services.len(), "seed {seed}");
+        assert!(world.outgoing_frames <= outgoing_frames + world.services.len(), "seed {seed}");
     }
 }
 
 #[test]
-fn a_failed_holder_is_replaced_in_time_and_its_return_moves_nothing() {
+fn a_failed_holder_is_replaced_in_time_and_no_address_moves_when_it_returns() {
     for (seed, nodes, addresses) in (0..24).map(|seed| (seed, 2 + seed % 3, 6)).chain([(0, 2, 1000)]) {
         let mut world = World::settled(seed, nodes, addresses);
-        let failed = world.cache[&first_address()];
-        let held = world.cache.values().filter(|node| **node == failed).count();
+        let failed = world.client_cache[&first_address()];
+        let held = world.client_cache.values().filter(|node| **node == failed).count();
         world.edit_node(failed, |node| node.is_cut = true);
         if seed % 2 == 1 {
             world.kill(failed);
         }
         world.run(450);
-        assert!(world.is_consistent(), "seed {seed}");
-        world.run(SETTLE);
+        assert!(world.clients_reach_all_addresses(), "seed {seed}");
+        world.run(SETTLE_TIME);
         world.edit_node(failed, |node| node.is_cut = false);
         world.start_all();
-        world.run(SETTLE);
-        assert!(world.is_consistent(), "seed {seed}");
+        world.run(SETTLE_TIME);
+        assert!(world.clients_reach_all_addresses(), "seed {seed}");
         assert_eq!(world.moves, held, "seed {seed}");
     }
 }
@@ -100,18 +100,18 @@ fn a_node_whose_bridge_regains_its_uplink_does_not_displace_the_holder() {
         if was_holder {
             world.run(1000);
         }
-        let holder = world.cache[&first_address()];
+        let holder = world.client_cache[&first_address()];
         assert_ne!(holder, isolated);
-        let keeps_it = |world: &World| assert!(world.holders(first_address()).contains(&holder));
-        world.run_checking(2 * SETTLE, keeps_it);
+        let assert_holder_is_kept = |world: &World| assert!(world.holders(first_address()).contains(&holder));
+        world.run_checking(2 * SETTLE_TIME, assert_holder_is_kept);
         world.edit_node(isolated, |node| node.lacks_uplink = false);
-        world.run_checking(SETTLE, keeps_it);
-        assert!(world.is_consistent());
+        world.run_checking(SETTLE_TIME, assert_holder_is_kept);
+        assert!(world.clients_reach_all_addresses());
     }
 }
 
 #[test]
-fn blocked_heartbeats_light_loss_and_a_stall_of_all_nodes_move_nothing() {
+fn no_address_moves_during_blocked_heartbeats_light_loss_or_a_stall_of_all_nodes() {
     for seed in 0..12 {
         let mut world = World::settled(seed, 2 + seed % 3, 4);
         let resume = world.now + 5000;
@@ -120,7 +120,7 @@ fn blocked_heartbeats_light_loss_and_a_stall_of_all_nodes_move_nothing() {
             1 => world.loss = 0.02,
             _ => world.processes.values_mut().for_each(|one| one.paused_until = resume + 20 * one.node),
         }
-        world.run_checking(20_000, |world| assert!(world.is_consistent(), "seed {seed}"));
+        world.run_checking(20_000, |world| assert!(world.clients_reach_all_addresses(), "seed {seed}"));
         assert_eq!(world.moves, 0);
         let is_reported = world.processes.values().any(|process| process.blocked_peers > 0);
         assert_eq!(is_reported, world.blocks_heartbeats, "seed {seed}");
@@ -128,12 +128,14 @@ fn blocked_heartbeats_light_loss_and_a_stall_of_all_nodes_move_nothing() {
 }
 
 #[test]
-fn ten_minutes_of_lost_broadcasts_move_nothing() {
+fn no_address_moves_during_ten_minutes_of_lost_broadcasts() {
     for (seed, nodes, loss) in [(0, 2, 0.2), (1, 3, 0.2), (2, 3, 0.5), (3, 2, 1.0)] {
         let mut world = World::settled(seed, nodes, 3);
         world.has_gateway = nodes > 2;
         world.broadcast_loss = loss;
-        world.run_checking(600_000, |world| assert!(world.is_consistent(), "seed {seed} at {}", world.now));
+        world.run_checking(600_000, |world| {
+            assert!(world.clients_reach_all_addresses(), "seed {seed} at {}", world.now);
+        });
     }
 }
 
@@ -143,13 +145,13 @@ fn nodes_agree_on_one_holder_although_heartbeats_are_blocked() {
     world.blocks_heartbeats = true;
     world.set_endpoints(ipv4(LAN, 1), &[(2, Ready)]);
     world.settle();
-    assert!(world.is_consistent());
+    assert!(world.clients_reach_all_addresses());
     assert_eq!(world.election_results(ipv4(LAN, 1))[..2], [&ElectionResult::HeldBy(NodeId(2), None); 2]);
     world.services.get_mut(&ipv4(LAN, 1)).unwrap().endpoints = None;
     world.update_all();
-    world.kill(world.cache[&first_address()]);
+    world.kill(world.client_cache[&first_address()]);
     world.run(1500);
-    assert!(world.is_consistent());
+    assert!(world.clients_reach_all_addresses());
 }
 
 #[test]
@@ -185,7 +187,7 @@ fn planned_moves_leave_no_gap_and_install_forwarding_before_announcing() {
                 assert_eq!(process.forwards, std::slice::from_ref(&rule), "move {index}");
             }
         });
-        assert!(world.is_consistent(), "move {index}");
+        assert!(world.clients_reach_all_addresses(), "move {index}");
         assert_eq!(world.moves, 1, "move {index}");
         world.kill(holder);
         world.edit_node(holder, |node| node.is_cut = true);
@@ -195,8 +197,9 @@ fn planned_moves_leave_no_gap_and_install_forwarding_before_announcing() {
 }
 
 /// The nodes to which the holder offers the packets of connections that it does not know.
-fn targets(world: &mut World) -> Vec<u64> {
-    let rules = world.on(world.cache[&first_address()]).flat_map(|process| &process.forwards);
+fn forwarding_targets(world: &mut World) -> Vec<u64> {
+    let rules =
+        world.processes_on(world.client_cache[&first_address()]).flat_map(|process| &process.forwards);
     rules.flat_map(|rule| &rule.previous).map(|(node, _)| node.0).collect()
 }
 
@@ -211,10 +214,10 @@ fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_re
             &[0, 1, 2].map(|node| (node, if node == holder { Ready } else { Terminating })),
         );
         world.run_without_gap(1000);
-        assert_eq!(targets(&mut world), expected);
+        assert_eq!(forwarding_targets(&mut world), expected);
         for node in expected {
             assert_eq!(
-                world.on(*node).next().unwrap().forwards[0].holder,
+                world.processes_on(*node).next().unwrap().forwards[0].holder,
                 Some((neighbour(holder, LAN).mac, neighbour(holder, LAN).ipv4.into()))
             );
         }
@@ -222,15 +225,15 @@ fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_re
     // Without its announcer, a node sends no packets back.
     world.kill(0);
     world.run(5000);
-    assert_eq!(targets(&mut world), [2, 0]);
+    assert_eq!(forwarding_targets(&mut world), [2, 0]);
     world.set_endpoints(first_address(), &[(0, NotServing), (1, Ready), (2, NotServing)]);
     world.run(100);
-    assert_eq!(targets(&mut world), [2]);
+    assert_eq!(forwarding_targets(&mut world), [2]);
     world.settle();
-    assert_eq!(targets(&mut world), [0, 2]);
+    assert_eq!(forwarding_targets(&mut world), [0, 2]);
     world.set_endpoints(first_address(), &[(0, NotServing), (1, Ready)]);
     world.run(100);
-    assert_eq!(targets(&mut world), [0]);
+    assert_eq!(forwarding_targets(&mut world), [0]);
     world.run(3_600_000);
     assert!(world.processes.values().all(|process| process.forwards.is_empty()));
 }
@@ -242,11 +245,11 @@ fn a_node_that_is_not_ready_gets_packets_only_while_its_announcer_reaches_the_ap
     for (fail, is_excluded) in failures.into_iter().flat_map(|fail| [(fail, false), (fail, true)]) {
         let (mut world, holder) = with_holder(3);
         world.edit_node(holder, |node| (node.is_not_ready, node.is_excluded) = (true, is_excluded));
-        world.run(SETTLE);
-        assert_eq!(targets(&mut world), [holder]);
+        world.run(SETTLE_TIME);
+        assert_eq!(forwarding_targets(&mut world), [holder]);
         fail(&mut world, holder);
         world.run(5000);
-        assert!(targets(&mut world).is_empty(), "is_excluded: {is_excluded}");
+        assert!(forwarding_targets(&mut world).is_empty(), "is_excluded: {is_excluded}");
     }
 }
 
@@ -255,14 +258,14 @@ fn a_previous_holder_keeps_returning_packets_while_the_holder_restarts() {
     let (mut world, first) = with_holder(3);
     world.edit_node(first, |node| node.is_cordoned = true);
     world.settle();
-    let second = world.cache[&first_address()];
+    let second = world.client_cache[&first_address()];
     world.kill(second);
     world.spawn(second);
     world.run_checking(2000, |world| {
         let processes = world.processes.values().filter(|process| process.node == first);
         assert!(processes.flat_map(|process| &process.forwards).any(|rule| rule.holder.is_some()));
     });
-    assert_eq!(targets(&mut world), [first, second]);
+    assert_eq!(forwarding_targets(&mut world), [first, second]);
 }
 
 #[test]
@@ -272,8 +275,8 @@ fn a_failover_forwards_only_to_a_kernel_that_answers() {
         world.kill(holder);
         world.edit_node(holder, |node| node.is_cut = !has_power);
         world.run(400);
-        assert!(world.is_consistent());
-        assert_eq!(targets(&mut world), has_power.then_some(holder).as_slice());
+        assert!(world.clients_reach_all_addresses());
+        assert_eq!(forwarding_targets(&mut world), has_power.then_some(holder).as_slice());
     }
 }
 
@@ -281,12 +284,12 @@ fn a_failover_forwards_only_to_a_kernel_that_answers() {
 fn a_restart_of_the_switch_moves_nothing_and_keeps_the_forwarding_rules() {
     for seed in 0..48 {
         let mut world = World::settled(seed, 3, 6);
-        let first = world.cache[&first_address()];
+        let first = world.client_cache[&first_address()];
         for is_cordoned in [true, false] {
             world.edit_node(first, |node| node.is_cordoned = is_cordoned);
             world.settle();
         }
-        let holder = world.cache[&first_address()];
+        let holder = world.client_cache[&first_address()];
         let run = |world: &mut World, times: &[u64]| {
             let time = times[world.random.random_range(0..times.len())];
             world.run_checking(time, |world| {
@@ -310,21 +313,21 @@ fn a_restart_of_the_switch_moves_nothing_and_keeps_the_forwarding_rules() {
             world.edit_node((node + seed) % 3, |node| (node.is_deaf, node.is_mute) = (false, false));
             run(&mut world, &[0, 1500]);
         }
-        run(&mut world, &[SETTLE]);
-        assert!(world.is_consistent(), "seed {seed}");
+        run(&mut world, &[SETTLE_TIME]);
+        assert!(world.clients_reach_all_addresses(), "seed {seed}");
         assert_eq!(world.moves, 0, "seed {seed}");
     }
 }
 
 #[test]
-fn a_holder_that_does_not_return_with_the_switch_is_replaced() {
+fn a_holder_that_stays_down_after_a_switch_restart_is_replaced() {
     let (mut world, holder) = with_holder(2);
     world.edit_nodes(|node| node.lacks_carrier = true);
     world.kill(holder);
     world.run(5000);
     world.edit_node(1 - holder, |node| node.lacks_carrier = false);
     world.run(6000);
-    assert!(world.is_consistent());
+    assert!(world.clients_reach_all_addresses());
 }
 
 #[test]
@@ -341,7 +344,7 @@ fn the_earlier_user_gets_its_address_back_after_every_announcer_has_restarted() 
     world.run(400_000);
     for (mac, holders) in [(Mac([2; 6]), 1), (RIVAL, 0)] {
         for process in world.processes.values_mut() {
-            process.election.hear_check(LAN, first_address(), mac, world.now);
+            process.election.hear_conflict_check(LAN, first_address(), mac, world.now);
         }
         world.run_checking(8000, |world| assert_eq!(world.holders(first_address()).len(), holders));
     }
@@ -371,13 +374,13 @@ fn an_upgrade_moves_nothing_even_if_the_old_process_is_stopped_early() {
         world.nodes.get_mut(&0).unwrap().has_side_link = true;
         world.update(new);
         world.run_without_gap(1000);
-        assert!(world.is_consistent() && world.on(0).count() == 1, "{nodes} nodes");
+        assert!(world.clients_reach_all_addresses() && world.processes_on(0).count() == 1, "{nodes} nodes");
         assert_eq!(world.moves, 0);
     }
 }
 
 #[test]
-fn a_fault_of_every_node_and_the_restart_of_a_proxy_move_nothing() {
+fn no_address_moves_if_a_proxy_restarts_or_all_nodes_have_the_same_fault() {
     let (mut world, holder) = with_holder(3);
     world.edit_node(holder, |node| node.has_dead_proxy = true);
     world.run_without_gap(9000);
@@ -404,7 +407,7 @@ fn a_fault_of_every_node_and_the_restart_of_a_proxy_move_nothing() {
 }
 
 #[test]
-fn a_node_without_a_proxy_takes_nothing_from_a_cordoned_one() {
+fn a_node_with_a_failed_proxy_does_not_replace_a_cordoned_holder() {
     let (mut world, holder) = with_holder(2);
     world.edit_node(1 - holder, |node| node.has_dead_proxy = true);
     world.edit_node(holder, |node| node.is_cordoned = true);
@@ -420,15 +423,15 @@ fn the_only_attached_node_keeps_or_regains_its_address_on_a_quiet_link() {
     world.edit_node(0, |node| node.has_side_link = true);
     world.start(1);
     world.start(2);
-    world.run(SETTLE);
+    world.run(SETTLE_TIME);
     world.start(0);
     world.run(5000);
-    assert!(world.is_consistent());
+    assert!(world.clients_reach_all_addresses());
     world.edit_node(0, |node| node.is_cordoned = true);
-    world.run_without_gap(SETTLE);
+    world.run_without_gap(SETTLE_TIME);
     let resume = world.now + 3000;
-    world.on(0).for_each(|process| process.paused_until = resume);
-    world.run_without_gap(SETTLE);
+    world.processes_on(0).for_each(|process| process.paused_until = resume);
+    world.run_without_gap(SETTLE_TIME);
     assert_eq!(world.election_results(address)[..2], [&ElectionResult::HeldBy(NodeId(0), None); 2]);
 }
 
@@ -467,8 +470,8 @@ fn a_claim_from_another_link_or_from_an_unknown_node_moves_nothing() {
         world.edit_nodes(|node| node.has_side_link = true);
         world.start(0);
         world.start(1);
-        world.run(SETTLE);
-        let holder = world.cache[&first_address()];
+        world.run(SETTLE_TIME);
+        let holder = world.client_cache[&first_address()];
         let claim = Claim::Holds { term: u32::MAX, intent: Intent::Keep, rank: None };
         let heartbeat = Heartbeat {
             sender: ProcessId { node: NodeId(sender), instance: 0 },
@@ -508,11 +511,11 @@ fn a_node_that_cannot_hear_the_other_host_does_not_take_its_address() {
     world.settle();
     world.edit_node(0, |node| node.is_deaf = true);
     world.run(60_000);
-    assert!(world.cache.is_empty());
+    assert!(world.client_cache.is_empty());
 }
 
 #[test]
-fn another_host_blocks_a_new_address_but_not_a_working_one() {
+fn a_conflicting_host_blocks_a_new_address_but_not_an_announced_address() {
     let host = Host { mac: RIVAL, node: None };
     let rivals = |world: &World| {
         let rival = |one: &ElectionResult| {
@@ -523,52 +526,58 @@ fn another_host_blocks_a_new_address_but_not_a_working_one() {
     let mut world = World::new(0, 3, 1);
     world.start_all();
     // A short absence of the host changes nothing.
-    for (has_rival, time) in [(true, SETTLE), (false, 7000), (true, SETTLE)] {
+    for (has_rival, time) in [(true, SETTLE_TIME), (false, 7000), (true, SETTLE_TIME)] {
         set_rival(&mut world, has_rival);
         world.run_checking(time, |world| assert!(world.holders(first_address()).is_empty()));
     }
     assert_eq!(world.election_results(first_address()), [&ElectionResult::Conflict(host); 3]);
     set_rival(&mut world, false);
-    world.run(SETTLE);
-    assert!(world.is_consistent());
+    world.run(SETTLE_TIME);
+    assert!(world.clients_reach_all_addresses());
 
     // After a longer absence, the host gets the address back.
     set_rival(&mut world, true);
     world.run(4000);
     world.run_checking(60_000, |world| assert!(world.holders(first_address()).is_empty()));
     set_rival(&mut world, false);
-    world.run(SETTLE);
+    world.run(SETTLE_TIME);
 
     // A different host does not get the address.
     world.rival = Mac([2; 6]);
     let host = Host { mac: world.rival, node: None };
     set_rival(&mut world, true);
-    world.kill(world.cache[&first_address()]);
-    world.run(SETTLE);
-    assert!(world.is_consistent());
+    world.kill(world.client_cache[&first_address()]);
+    world.run(SETTLE_TIME);
+    assert!(world.clients_reach_all_addresses());
     assert_eq!(rivals(&world), [Some(host)]);
-    // RFC 5227 allows one defending announcement every 10 s. The other notices are probes: one for each host every 3 s.
-    let notices = world.notices;
+    // RFC 5227 allows one defending announcement every 10 s. The other frames are probes: one for each host every 3 s.
+    let outgoing_frames = world.outgoing_frames;
     world.run_without_gap(30_000);
-    assert!(world.notices - notices <= 2 * 10 + 3 + 1, "{}", world.notices - notices);
+    assert!(
+        world.outgoing_frames - outgoing_frames <= 2 * 10 + 3 + 1,
+        "{}",
+        world.outgoing_frames - outgoing_frames
+    );
     set_rival(&mut world, false);
     world.run_without_gap(15_000);
     assert_eq!(rivals(&world), [None]);
 }
 
 #[test]
-fn a_node_blocks_an_address_only_if_it_answers_itself() {
-    for is_real in [false, true] {
+fn a_reply_from_a_node_blocks_an_address_unless_it_comes_from_arp_suppression() {
+    for node_really_answers in [false, true] {
         let (mut world, holder) = with_holder(2);
         world.suppresses_arp = true;
         world.rival = neighbour(holder, LAN).mac;
-        set_rival(&mut world, is_real);
+        set_rival(&mut world, node_really_answers);
         world.processes.clear();
-        world.has_records = false;
+        world.records_announcements = false;
         world.set_endpoints(first_address(), &[(1 - holder, Ready)]);
         world.settle();
-        world.run_checking(60_000, |world| assert_eq!(world.is_consistent(), !is_real));
-        assert_eq!(world.holders(first_address()).is_empty(), is_real);
+        world.run_checking(60_000, |world| {
+            assert_eq!(world.clients_reach_all_addresses(), !node_really_answers);
+        });
+        assert_eq!(world.holders(first_address()).is_empty(), node_really_answers);
     }
 }
 
@@ -579,17 +588,17 @@ fn a_starting_candidate_is_not_reported_as_lacking_an_interface() {
     world.start(1);
     // The address is new only at the first start.
     for _ in 0..2 {
-        world.run(SETTLE);
+        world.run(SETTLE_TIME);
         assert_eq!(
             world.election_results(first_address()),
             [&ElectionResult::Vacant { has_candidate: false }]
         );
         world.start(0);
-        world.run_checking(SETTLE, |world| {
+        world.run_checking(SETTLE_TIME, |world| {
             let mut election_results = world.processes.values().flat_map(|process| process.election_results.values());
             assert!(election_results.all(|election_result| *election_result != ElectionResult::Vacant { has_candidate: true }));
         });
-        assert!(world.is_consistent());
+        assert!(world.clients_reach_all_addresses());
         world.kill(0);
     }
 }
@@ -601,18 +610,18 @@ fn a_lone_holder_on_a_silent_link_announces_after_a_client_request() {
     world.edit_node(1 - holder, |node| node.is_mute = true);
     world.kill(holder);
     world.edit_node(holder, |node| node.is_cut = true);
-    world.run(SETTLE);
+    world.run(SETTLE_TIME);
     world.edit_node(1 - holder, |node| node.is_mute = false);
     // The remaining node does not announce, because its announcements could take the traffic from a holder that it cannot hear.
-    world.run(2 * REFRESH);
-    assert_eq!(world.cache[&first_address()], holder);
+    world.run(2 * REANNOUNCE_INTERVAL);
+    assert_eq!(world.client_cache[&first_address()], holder);
     world.clients_send_requests = true;
-    world.run(SETTLE);
-    assert!(world.is_consistent());
+    world.run(SETTLE_TIME);
+    assert!(world.clients_reach_all_addresses());
 }
 
 #[test]
-fn a_later_host_does_not_get_the_address_during_a_restart_or_a_long_vacancy() {
+fn a_host_that_appears_after_the_first_announcement_cannot_block_the_address() {
     for (nodes, restarts) in [(1, true), (3, true), (1, false), (3, false)] {
         let (mut world, holder) = with_holder(nodes);
         set_rival(&mut world, true);
@@ -625,27 +634,27 @@ fn a_later_host_does_not_get_the_address_during_a_restart_or_a_long_vacancy() {
         world.set_endpoints(first_address(), &[(holder, Ready), (0, Ready), (1, Ready)]);
         world.run(1000);
         for process in world.processes.values_mut() {
-            process.election.hear_check(LAN, first_address(), RIVAL, world.now);
+            process.election.hear_conflict_check(LAN, first_address(), RIVAL, world.now);
         }
-        world.run_without_gap(SETTLE);
+        world.run_without_gap(SETTLE_TIME);
     }
 }
 
 #[test]
-fn a_device_that_only_probes_delays_the_first_announcement_and_owns_nothing() {
+fn a_device_that_only_probes_delays_the_first_announcement_but_is_not_a_conflict() {
     for period in [1000, 5000, 30_000] {
         let mut world = World::new(0, 2, 1);
         world.start_all();
         world.run(3000);
         while world.now < 120_000 {
             for process in world.processes.values_mut() {
-                process.election.hear_check(LAN, first_address(), RIVAL, world.now);
+                process.election.hear_conflict_check(LAN, first_address(), RIVAL, world.now);
             }
             world.run_checking(period, |world| {
                 let election_results = world.election_results(first_address());
                 assert!(!election_results.iter().any(|one| matches!(one, ElectionResult::Conflict(_))));
-                assert!(world.now > 9000 || world.cache.is_empty(), "period {period}");
-                assert!(world.now < 40_000 || world.is_consistent(), "period {period}");
+                assert!(world.now > 9000 || world.client_cache.is_empty(), "period {period}");
+                assert!(world.now < 40_000 || world.clients_reach_all_addresses(), "period {period}");
             });
         }
     }
@@ -655,8 +664,8 @@ fn a_device_that_only_probes_delays_the_first_announcement_and_owns_nothing() {
 fn a_holder_sends_frequent_heartbeats_only_if_the_cluster_has_another_node() {
     for (nodes, pace) in [(1, (1000, 3000)), (2, (100, 300))] {
         let (mut world, holder) = with_holder(1);
-        let election = &mut world.on(holder).next().unwrap().election;
+        let election = &mut world.processes_on(holder).next().unwrap().election;
         election.set_nodes((0..nodes).map(NodeId).collect());
-        assert_eq!(election.pace(), pace);
+        assert_eq!(election.heartbeat_timing(), pace);
     }
 }

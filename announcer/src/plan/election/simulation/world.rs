@@ -9,7 +9,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use service_allocators::load_balancer::{Advertisement, Labels};
 
 use crate::plan::candidates::{CachedNode, Eligible, Endpoint, User, eligible};
-use crate::plan::election::{Election, Notice, Setup};
+use crate::plan::election::{Election, OutgoingFrame, Setup};
 use crate::plan::interfaces::{Allowed, Interface};
 use crate::plan::model::{
     Candidate, Claim, ElectionResult, Families, Forward, Heartbeat, Holder, LinkId, Mac, Neighbour, NodeId,
@@ -25,7 +25,7 @@ pub(super) const RIVAL: Mac = Mac([2, 0, 0, 0, 1, 0]);
 /// The sender of all frames from the gateway and the clients.
 const CLIENT: Mac = Mac([2, 0, 0, 0, 2, 0]);
 /// Long enough for every election, and for the announcements that follow it.
-pub(super) const SETTLE: Millis = 15_000;
+pub(super) const SETTLE_TIME: Millis = 15_000;
 /// How long a Linux client keeps a neighbour entry that gets no reply: 30 s as reachable, 5 s of delay, and three probes.
 const ENTRY_LIFETIME: Millis = 38_000;
 /// The time between the broadcast requests of a client without an entry.
@@ -127,11 +127,11 @@ pub(super) struct World {
     /// The switch answers broadcast probes itself, on behalf of the node that announced the address last.
     pub(super) suppresses_arp: bool,
     /// Whether the Services record which addresses have been announced.
-    pub(super) has_records: bool,
+    pub(super) records_announcements: bool,
     /// The host that answers for the Services that have a rival.
     pub(super) rival: Mac,
     /// The node to which the clients send the traffic of each address. Only an announcement changes it.
-    pub(super) cache: BTreeMap<IpAddr, u64>,
+    pub(super) client_cache: BTreeMap<IpAddr, u64>,
     /// Whether clients broadcast requests for an address once their neighbour entry for it has failed. They still ignore the replies.
     pub(super) clients_send_requests: bool,
     /// When the node in each entry of the cache last answered for the address.
@@ -139,7 +139,7 @@ pub(super) struct World {
     next_requests: Millis,
     /// How often an entry of the cache has changed.
     pub(super) moves: usize,
-    pub(super) notices: usize,
+    pub(super) outgoing_frames: usize,
 }
 
 impl World {
@@ -158,21 +158,21 @@ impl World {
             blocks_heartbeats: false,
             has_gateway: true,
             suppresses_arp: false,
-            has_records: true,
+            records_announcements: true,
             rival: RIVAL,
-            cache: BTreeMap::new(),
+            client_cache: BTreeMap::new(),
             clients_send_requests: false,
             confirmed: BTreeMap::new(),
             next_requests: 0,
             moves: 0,
-            notices: 0,
+            outgoing_frames: 0,
         }
     }
 
     pub(super) fn settled(seed: u64, nodes: u64, addresses: u32) -> Self {
         let mut world = Self::new(seed, nodes, addresses);
         world.settle();
-        assert!(world.is_consistent());
+        assert!(world.clients_reach_all_addresses());
         world
     }
 
@@ -180,13 +180,13 @@ impl World {
     pub(super) fn settle(&mut self) {
         self.start_all();
         let phase = self.random.random_range(0..1000);
-        self.run(SETTLE + phase);
+        self.run(SETTLE_TIME + phase);
         self.moves = 0;
     }
 
     pub(super) fn start_all(&mut self) {
         for node in self.nodes.keys().copied().collect::<Vec<_>>() {
-            if self.on(node).count() == 0 {
+            if self.processes_on(node).count() == 0 {
                 self.start(node);
             }
         }
@@ -217,7 +217,7 @@ impl World {
         self.update(id);
     }
 
-    pub(super) fn on(&mut self, node: u64) -> impl Iterator<Item = &mut Process> {
+    pub(super) fn processes_on(&mut self, node: u64) -> impl Iterator<Item = &mut Process> {
         self.processes.values_mut().filter(move |process| process.node == node)
     }
 
@@ -228,7 +228,7 @@ impl World {
     /// Starts the graceful shutdown of a node's oldest process.
     pub(super) fn terminate(&mut self, node: u64) {
         let now = self.now;
-        self.on(node).take(1).for_each(|process| process.election.leave(now));
+        self.processes_on(node).take(1).for_each(|process| process.election.leave(now));
     }
 
     pub(super) fn edit_node(&mut self, node: u64, edit: impl FnOnce(&mut Node)) {
@@ -320,7 +320,7 @@ impl World {
             let chosen = Allowed { automatic: true, ..Allowed::default() }.choose(*address, &interfaces);
             let eligible = Eligible {
                 candidates: candidates.clone(),
-                was_announced: self.has_records && self.cache.contains_key(address),
+                was_announced: self.records_announcements && self.client_cache.contains_key(address),
                 local_endpoints: self.services[address].endpoints.clone(),
                 unready_nodes: self
                     .nodes
@@ -401,7 +401,7 @@ impl World {
             }
         }
         let output = election.advance(now);
-        let farewell = election.farewell(now);
+        let final_heartbeat = election.final_heartbeat(now);
         let answers = queries.into_iter().filter_map(|(link, requester, address)| {
             Some((
                 link,
@@ -424,39 +424,39 @@ impl World {
         if output.gateway_probes.contains(&LAN) && self.has_gateway && gets_replies {
             replies.push((LAN, None, Frame::Gateway));
         }
-        for (link, address, notice) in output.notices {
-            if let Notice::Resolve(mac) = notice {
+        for (link, address, outgoing) in output.outgoing_frames {
+            if let OutgoingFrame::Resolve(mac) = outgoing {
                 if gets_replies && self.is_connected(mac.0[5].into()) {
                     replies.push((link, None, Frame::Rival(address, mac)));
                 }
                 continue;
             }
             // The unicast copies of an announcement count once, as a broadcast does.
-            let is_copy = matches!(notice, Notice::Announce(_, Some(host)) if host != CLIENT);
-            self.notices += usize::from(!is_copy);
+            let is_copy = matches!(outgoing, OutgoingFrame::Announce(_, Some(host)) if host != CLIENT);
+            self.outgoing_frames += usize::from(!is_copy);
             let service = &self.services[&address];
-            match notice {
-                Notice::Probe(None) => {
+            match outgoing {
+                OutgoingFrame::Probe(None) => {
                     if gets_replies && service.has_rival && link == service.link {
                         replies.push((link, None, Frame::Rival(address, self.rival)));
                     }
-                    let cached = self.cache.get(&address).filter(|cached| **cached != number);
+                    let cached = self.client_cache.get(&address).filter(|cached| **cached != number);
                     if let Some(cached) = cached.filter(|_| self.suppresses_arp) {
                         replies.push((link, None, Frame::Rival(address, neighbour(*cached, link).mac)));
                     }
                     frames.push((link, None, Frame::Probe(id, address)));
                 }
-                Notice::Probe(Some(mac)) => {
+                OutgoingFrame::Probe(Some(mac)) => {
                     if gets_replies && service.has_rival && link == service.link && mac == self.rival {
                         replies.push((link, None, Frame::Rival(address, mac)));
                     }
                     frames.push((link, Some(self.processes_at(link, mac)), Frame::Probe(id, address)));
                 }
-                Notice::Resolve(_) => {}
-                Notice::Announce(holder, host) => {
+                OutgoingFrame::Resolve(_) => {}
+                OutgoingFrame::Announce(holder, host) => {
                     let is_lost = self.random.random_bool(self.loss.max(self.broadcast_loss));
                     if reaches_hosts && link == service.link && !is_copy && !is_lost {
-                        self.moves += usize::from(self.cache.insert(address, number) != Some(number));
+                        self.moves += usize::from(self.client_cache.insert(address, number) != Some(number));
                     }
                     frames.push((
                         link,
@@ -467,10 +467,10 @@ impl World {
             }
         }
         self.processes.get_mut(&id).unwrap().inbox.extend(replies);
-        if farewell.is_some() {
+        if final_heartbeat.is_some() {
             self.processes.remove(&id);
         }
-        for heartbeat in output.heartbeats.into_iter().chain(farewell) {
+        for heartbeat in output.heartbeats.into_iter().chain(final_heartbeat) {
             if node.has_side_link {
                 frames.push((SIDE, None, Frame::Heartbeat(heartbeat.clone())));
             }
@@ -484,7 +484,7 @@ impl World {
     /// Broadcasts the requests of the clients whose entry is missing or has failed.
     fn send_requests(&mut self) {
         for (address, service) in self.services.iter().filter(|(_, service)| !service.has_rival) {
-            if self.cache.get(address).is_some_and(|node| self.holders(*address).contains(node)) {
+            if self.client_cache.get(address).is_some_and(|node| self.holders(*address).contains(node)) {
                 self.confirmed.insert(*address, self.now);
             }
             if self.confirmed.get(address).is_some_and(|at| self.now < at + ENTRY_LIFETIME) {
@@ -556,10 +556,10 @@ impl World {
 
     /// Whether an address has one holder, to which the clients send its traffic.
     pub(super) fn is_reached(&self, address: IpAddr) -> bool {
-        self.cache.get(&address).is_some_and(|node| self.holders(address) == [*node])
+        self.client_cache.get(&address).is_some_and(|node| self.holders(address) == [*node])
     }
 
-    pub(super) fn is_consistent(&self) -> bool {
+    pub(super) fn clients_reach_all_addresses(&self) -> bool {
         self.services.keys().all(|address| self.is_reached(*address))
     }
 
