@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_duplicate_keys_counts_as_in_kube_proxy() {
+    fn parse_uses_the_last_duplicate_key_like_kube_proxy() {
         let text = "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nmode: ''\nmode: ipvs\n";
         assert_eq!(parse(text).unwrap().mode, "ipvs");
     }

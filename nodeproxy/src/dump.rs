@@ -100,11 +100,11 @@ pub async fn fetch(client: Client) -> Result<Objects, DumpError> {
 pub fn read(paths: &[PathBuf]) -> Result<Objects, DumpError> {
     let mut objects = Objects::default();
     let summary = source::read(paths, &mut |item| objects.add(item));
-    report(&summary.map_err(|error| DumpError::Parse(error.to_string()))?);
-    report_repeated(&objects.services);
-    report_repeated(&objects.slices);
-    report_repeated(&objects.nodes);
-    report_repeated(&objects.cidrs);
+    warn_about_input(&summary.map_err(|error| DumpError::Parse(error.to_string()))?);
+    warn_about_duplicates(&objects.services);
+    warn_about_duplicates(&objects.slices);
+    warn_about_duplicates(&objects.nodes);
+    warn_about_duplicates(&objects.cidrs);
     Ok(objects)
 }
 
@@ -115,7 +115,7 @@ pub fn parse(text: &str) -> Result<Objects, DumpError> {
         objects.add(item).inspect_err(|_| invalid = Some(item.kind.to_owned()))
     });
     match (summary, invalid) {
-        (Ok(summary), _) => report(&summary),
+        (Ok(summary), _) => warn_about_input(&summary),
         (Err(source::DumpError::Empty { .. }), _) => {}
         (Err(error), Some(kind)) => {
             return Err(DumpError::Object { kind, source: serde::de::Error::custom(error) });
@@ -125,7 +125,7 @@ pub fn parse(text: &str) -> Result<Objects, DumpError> {
     Ok(objects)
 }
 
-fn report(summary: &Summary) {
+fn warn_about_input(summary: &Summary) {
     for note in summary.notes() {
         tracing::warn!("{note}");
     }
@@ -144,7 +144,7 @@ fn report(summary: &Summary) {
     }
 }
 
-fn report_repeated<K: Resource<DynamicType = ()>>(objects: &[K]) {
+fn warn_about_duplicates<K: Resource<DynamicType = ()>>(objects: &[K]) {
     let mut seen = BTreeSet::new();
     if let Some(repeated) =
         objects.iter().find(|object| !seen.insert((object.namespace(), object.name_any())))

@@ -87,12 +87,12 @@ fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &
     metric
 }
 
-fn short() -> Histogram {
+fn sync_duration_histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 15))
 }
 
 /// kube-proxy's buckets for programming latency, merged with the finer buckets for the duration of a sync.
-fn long() -> Histogram {
+fn programming_latency_histogram() -> Histogram {
     let mut buckets: Vec<f64> = exponential_buckets(0.001, 2.0, 15).collect();
     for (start, width, count) in [(0.25, 0.25, 2), (1.0, 1.0, 59), (60.0, 5.0, 12), (120.0, 30.0, 7)] {
         buckets.extend(linear_buckets(start, width, count));
@@ -154,12 +154,18 @@ impl Series {
             registry.register(format!("{name}_duration_seconds"), help, metric.clone());
             metric
         };
-        let syncs = histogram("sync_proxy_rules", "Duration of a sync", short);
-        let full_syncs = histogram("sync_full_proxy_rules", "Duration of a sync of all Services", short);
-        let partial_syncs = histogram("sync_partial_proxy_rules", "Duration of an incremental sync", short);
-        let programming =
-            histogram("network_programming", "Time from a pod or Service change to its rules", long);
-        let conntrack_scans = histogram("conntrack_reconciler_sync", "Duration of a conntrack scan", short);
+        let syncs = histogram("sync_proxy_rules", "Duration of a sync", sync_duration_histogram);
+        let full_syncs =
+            histogram("sync_full_proxy_rules", "Duration of a sync of all Services", sync_duration_histogram);
+        let partial_syncs =
+            histogram("sync_partial_proxy_rules", "Duration of an incremental sync", sync_duration_histogram);
+        let programming = histogram(
+            "network_programming",
+            "Time from a pod or Service change to its rules",
+            programming_latency_histogram,
+        );
+        let conntrack_scans =
+            histogram("conntrack_reconciler_sync", "Duration of a conntrack scan", sync_duration_histogram);
         let conntrack_deleted: ByFamily<Counter> =
             add(registry, "conntrack_reconciler_deleted_entries", "Stale conntrack entries deleted");
         let last_sync: ByFamily<Seconds> =
@@ -214,7 +220,7 @@ impl Series {
         }
     }
 
-    fn stamp(&self, gauge: &ByFamily<Seconds>) {
+    fn set_to_now(&self, gauge: &ByFamily<Seconds>) {
         let now = jiff::Timestamp::now().as_duration().as_secs_f64();
         for family in &self.families {
             gauge.get_or_create(family).set(now);
@@ -222,19 +228,19 @@ impl Series {
     }
 
     pub(crate) fn queued(&self) {
-        self.stamp(&self.last_queued);
+        self.set_to_now(&self.last_queued);
     }
 
     pub(crate) fn up_to_date(&self) {
-        self.stamp(&self.last_sync);
+        self.set_to_now(&self.last_sync);
         self.services.pending.set(0);
         self.endpoints.pending.set(0);
     }
 
-    pub(crate) fn synced(&self, took: Duration, full: bool) {
+    pub(crate) fn synced(&self, duration: Duration, full: bool) {
         for histogram in [&self.syncs, if full { &self.full_syncs } else { &self.partial_syncs }] {
             for family in &self.families {
-                histogram.get_or_create(family).observe(took.as_secs_f64());
+                histogram.get_or_create(family).observe(duration.as_secs_f64());
             }
         }
         self.up_to_date();
@@ -244,9 +250,9 @@ impl Series {
         self.programming.get_or_create(&[label(family)]).observe(seconds);
     }
 
-    pub(crate) fn conntrack_cleaned(&self, family: IpFamily, deleted: u64, took: Duration) {
+    pub(crate) fn conntrack_cleaned(&self, family: IpFamily, deleted: u64, duration: Duration) {
         self.conntrack_deleted.get_or_create(&[label(family)]).inc_by(deleted);
-        self.conntrack_scans.get_or_create(&[label(family)]).observe(took.as_secs_f64());
+        self.conntrack_scans.get_or_create(&[label(family)]).observe(duration.as_secs_f64());
     }
 
     pub(crate) fn unserved(&self, ports: &[(IpFamily, &'static str)], change: i64) {

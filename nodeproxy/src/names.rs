@@ -22,7 +22,7 @@ pub(crate) const IPVS_CANARY: &str = "KUBE-LOAD-BALANCER";
 pub const TABLE: &str = "kube-proxy";
 /// The maximum length of a name after its prefix. The kernel's limit of 256 bytes must also fit the longest prefix and the final NUL.
 const MAX_NAME_LENGTH: usize = 240;
-const HASH: usize = 8;
+const HASH_LENGTH: usize = 8;
 const TRUNCATION_SUFFIX: &str = "...";
 
 /// The name of a proxy's table. A proxy with `--service-proxy-name` has its own table, so that it can coexist with the main proxy.
@@ -33,11 +33,11 @@ pub(crate) fn table(proxy_name: Option<&str>) -> Name {
 /// Returns the hash with which a name begins.
 pub fn hash(text: &str) -> String {
     let mut encoded = BASE32.encode(digest(&SHA256, text.as_bytes()).as_ref());
-    encoded.truncate(HASH);
+    encoded.truncate(HASH_LENGTH);
     encoded
 }
 
-fn hashed(text: &str) -> String {
+fn with_hash_prefix(text: &str) -> String {
     let mut name = format!("{}-{text}", hash(text));
     if name.len() > MAX_NAME_LENGTH {
         name.truncate(MAX_NAME_LENGTH - TRUNCATION_SUFFIX.len());
@@ -48,7 +48,7 @@ fn hashed(text: &str) -> String {
 
 /// Returns the common part of the names of a Service port: `HASH-namespace/name/protocol/port`.
 pub fn port_base(service: &ServiceKey, protocol: Protocol, port_name: &str) -> String {
-    hashed(&port_path(service, protocol, port_name))
+    with_hash_prefix(&port_path(service, protocol, port_name))
 }
 
 fn port_path(service: &ServiceKey, protocol: Protocol, port_name: &str) -> String {
@@ -62,7 +62,7 @@ pub fn endpoint_base(service: &ServiceKey, protocol: Protocol, port_name: &str, 
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => ip.to_string().replace(':', "."),
     };
-    hashed(&format!("{}__{address}/{}", port_path(service, protocol, port_name), place.port))
+    with_hash_prefix(&format!("{}__{address}/{}", port_path(service, protocol, port_name), place.port))
 }
 
 /// Returns the address in a name from [`endpoint_base`], unless the name was truncated.

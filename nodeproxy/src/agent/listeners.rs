@@ -15,7 +15,7 @@ pub(super) struct Listeners {
     metrics: Server,
     _probes: Server,
     hard_fail: bool,
-    offered: bool,
+    has_tried_non_default_ports: bool,
 }
 
 impl Listeners {
@@ -34,7 +34,7 @@ impl Listeners {
             metrics: server(settings.metrics, "metrics-bind-address", routes.metrics),
             _probes: probes,
             hard_fail: settings.bind_hard_fail,
-            offered: false,
+            has_tried_non_default_ports: false,
         })
     }
 
@@ -55,11 +55,11 @@ impl Listeners {
     /// While the proxy waits, starts each server that is configured with a non-default port, if that port is free. Only the first call
     /// tries to bind the ports.
     pub(super) fn start_spare(&mut self) {
-        if std::mem::replace(&mut self.offered, true) {
+        if std::mem::replace(&mut self.has_tried_non_default_ports, true) {
             return;
         }
-        for (server, usual) in [(&mut self.health, HEALTH_PORT), (&mut self.metrics, METRICS_PORT)] {
-            if server.address.is_some_and(|address| address.port() != usual) {
+        for (server, default_port) in [(&mut self.health, HEALTH_PORT), (&mut self.metrics, METRICS_PORT)] {
+            if server.address.is_some_and(|address| address.port() != default_port) {
                 let _ = server.try_start();
             }
         }

@@ -101,7 +101,7 @@ pub async fn preflight(
         [(settings.health, "healthz-bind-address"), (settings.metrics, "metrics-bind-address")]
     {
         if let Some((address, other)) = options.probes.zip(other)
-            && collide(address, other)
+            && addresses_conflict(address, other)
         {
             return Err(PreflightError::SharedPort { address, flag });
         }
@@ -173,7 +173,7 @@ pub(super) async fn closed_addresses(
 }
 
 /// Whether two listen addresses conflict. An unspecified address stands for all addresses of both families.
-fn collide(one: SocketAddr, other: SocketAddr) -> bool {
+fn addresses_conflict(one: SocketAddr, other: SocketAddr) -> bool {
     let share_an_address = one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified();
     share_an_address && one.port() == other.port() && one.port() != 0
 }

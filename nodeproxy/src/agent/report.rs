@@ -33,7 +33,7 @@ use crate::{
 /// The source of Events.
 const CONTROLLER: &str = "kube-proxy";
 /// This many repairs in a row, each within `QUIET_PERIOD` of the previous repair, suggest that a second proxy is running.
-const RIVAL_THRESHOLD: usize = 3;
+const SECOND_PROXY_THRESHOLD: usize = 3;
 const QUIET_PERIOD: Duration = Duration::from_mins(5);
 /// The API's limit for the note of an Event, in bytes.
 const NOTE_LIMIT: usize = 1024;
@@ -44,16 +44,16 @@ pub(super) struct Reporter {
     client: Client,
     recorder: Recorder,
     metrics: Metrics,
-    stopped: bool,
+    is_sync_failing: bool,
     rejected: BTreeSet<ServiceKey>,
     node_problem: Option<NodeProblem>,
-    last_edit: Instant,
-    edits: usize,
+    last_repair: Instant,
+    consecutive_repairs: usize,
     /// The number of repair steps that have not been logged yet.
     repairs: usize,
     logged_warnings: BTreeSet<String>,
     /// The families whose pod range was reported as wrong.
-    wrong_ranges: Vec<Family>,
+    families_with_wrong_pod_range: Vec<Family>,
     scheduler_problems: HashMap<ServiceKey, SchedulerProblem>,
 }
 
@@ -64,14 +64,14 @@ impl Reporter {
             recorder: Recorder::new(client.clone(), source),
             client,
             metrics,
-            stopped: false,
+            is_sync_failing: false,
             rejected: BTreeSet::new(),
             node_problem: None,
-            last_edit: Instant::now(),
-            edits: 0,
+            last_repair: Instant::now(),
+            consecutive_repairs: 0,
             repairs: 0,
             logged_warnings: BTreeSet::new(),
-            wrong_ranges: Vec::new(),
+            families_with_wrong_pod_range: Vec::new(),
             scheduler_problems: HashMap::new(),
         }
     }
@@ -91,10 +91,10 @@ impl Reporter {
     /// Logs once for each family if a Service shows that the pod range is wrong.
     pub(super) fn pod_ranges(&mut self, known: Known<'_>, key: &ServiceKey, families: &[Family]) {
         for &family in families {
-            if !self.wrong_ranges.contains(&family)
+            if !self.families_with_wrong_pod_range.contains(&family)
                 && let Some(mismatch) = pod_ranges::check(known, key, family)
             {
-                self.wrong_ranges.push(family);
+                self.families_with_wrong_pod_range.push(family);
                 tracing::warn!(
                     "{mismatch}, so the proxy cannot distinguish pods from external clients, which affects masquerading and \
                      externalTrafficPolicy: Local; set --cluster-cidr (clusterCIDR) to the cluster's pod ranges, or choose \
@@ -114,16 +114,16 @@ impl Reporter {
     ) {
         self.rejected.retain(|key| rejected.contains(key));
         self.metrics.refused.set(i64::try_from(rejected.len()).unwrap_or(0));
-        let steps = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-        self.metrics.transactions.inc_by(steps(report.transactions));
-        self.metrics.steps.inc_by(steps(report.steps));
-        self.metrics.put_right.inc_by(steps(report.put_right));
+        let as_u64 = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+        self.metrics.transactions.inc_by(as_u64(report.transactions));
+        self.metrics.steps.inc_by(as_u64(report.steps));
+        self.metrics.put_right.inc_by(as_u64(report.put_right));
         if started {
             self.repairs += report.put_right;
         }
         if let Some(error) = &report.stopped {
             self.metrics.failed(error.category());
-            if !std::mem::replace(&mut self.stopped, true) {
+            if !std::mem::replace(&mut self.is_sync_failing, true) {
                 tracing::warn!(%error, "failed to sync the rules; retrying");
             }
         }
@@ -131,13 +131,13 @@ impl Reporter {
             self.metrics.failed(error.category());
             if self.rejected.insert(key.clone()) {
                 tracing::warn!(service = %key, %error, "failed to program a Service; retrying");
-                self.event(cluster, key, "FailedToProgramService", "Sync", error.to_string());
+                self.emit_event(cluster, key, "FailedToProgramService", "Sync", error.to_string());
             }
         }
     }
 
     pub(super) fn settled(&mut self) {
-        if std::mem::take(&mut self.stopped) {
+        if std::mem::take(&mut self.is_sync_failing) {
             tracing::info!("the rules are in sync again");
         }
     }
@@ -168,17 +168,18 @@ impl Reporter {
         if count == 0 {
             return;
         }
-        let previous = std::mem::replace(&mut self.last_edit, Instant::now());
-        self.edits = if previous.elapsed() < QUIET_PERIOD { self.edits + 1 } else { 1 };
-        if self.edits == 1 {
+        let previous = std::mem::replace(&mut self.last_repair, Instant::now());
+        self.consecutive_repairs =
+            if previous.elapsed() < QUIET_PERIOD { self.consecutive_repairs + 1 } else { 1 };
+        if self.consecutive_repairs == 1 {
             tracing::warn!(
                 count,
                 "repaired rules that another program changed, such as a firewall that reloaded; new connections can fail \
                  until such a repair, so make the firewall replace only its own tables and chains"
             );
-        } else if self.edits < RIVAL_THRESHOLD {
+        } else if self.consecutive_repairs < SECOND_PROXY_THRESHOLD {
             tracing::info!(count, "repaired more rules");
-        } else if self.edits == RIVAL_THRESHOLD {
+        } else if self.consecutive_repairs == SECOND_PROXY_THRESHOLD {
             tracing::warn!(count, "another program keeps changing the rules; is kube-proxy still running?");
         }
     }
@@ -193,7 +194,7 @@ impl Reporter {
         tracing::warn!(service = %key, %address, %error, "failed to bind health check node port; retrying");
         let note =
             format!("node {} failed to bind health check node port {address}: {error}", cluster.node_name());
-        self.event(cluster, key, "FailedToStartServiceHealthcheck", "Listen", note);
+        self.emit_event(cluster, key, "FailedToStartServiceHealthcheck", "Listen", note);
     }
 
     /// Warns once if a Service does not get the scheduler that it selects.
@@ -215,7 +216,7 @@ impl Reporter {
             reason: Some(problem.reason().to_owned()),
             action: Some("Sync".to_owned()),
             note: Some(problem.to_string()),
-            regarding: Some(reference(cluster, key)),
+            regarding: Some(service_reference(cluster, key)),
             reporting_controller: Some(CONTROLLER.to_owned()),
             reporting_instance: Some(cluster.node_name().to_owned()),
             ..events::Event::default()
@@ -233,7 +234,7 @@ impl Reporter {
     }
 
     /// Emits a warning Event about a Service in the background.
-    fn event(&self, cluster: &Cluster, key: &ServiceKey, reason: &str, action: &str, mut note: String) {
+    fn emit_event(&self, cluster: &Cluster, key: &ServiceKey, reason: &str, action: &str, mut note: String) {
         note.truncate(note.floor_char_boundary(NOTE_LIMIT));
         let event = Event {
             type_: EventType::Warning,
@@ -242,18 +243,18 @@ impl Reporter {
             action: action.to_owned(),
             secondary: None,
         };
-        let request = Arc::new((self.recorder.clone(), event, reference(cluster, key)));
+        let request = Arc::new((self.recorder.clone(), event, service_reference(cluster, key)));
         send_in_background(move || {
             let request = Arc::clone(&request);
             async move {
-                let (recorder, event, about) = &*request;
-                recorder.publish(event, about).await
+                let (recorder, event, regarding_object) = &*request;
+                recorder.publish(event, regarding_object).await
             }
         });
     }
 }
 
-fn reference(cluster: &Cluster, key: &ServiceKey) -> ObjectReference {
+fn service_reference(cluster: &Cluster, key: &ServiceKey) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Service".to_owned()),

@@ -100,12 +100,12 @@ pub(super) fn watches(
     let with_cluster_ip = Selectors { fields: Some("spec.clusterIP!=None".to_owned()), ..services.clone() };
     let slices = Selectors { labels: Some(format!("!{HEADLESS_LABEL}")), fields: None };
     let node = Selectors { labels: None, fields: Some(format!("metadata.name={}", settings.node_name)) };
-    let (notices, mut noticed) = mpsc::unbounded_channel();
+    let (input_sender, mut input_receiver) = mpsc::unbounded_channel();
     let monitor = Arc::new(Monitor {
         health: WatchHealth::default(),
         failing,
         logged: Mutex::default(),
-        notices,
+        input_sender,
         selector_rejected: CancellationToken::new(),
     });
     monitor.health.expect_missing_kinds();
@@ -121,7 +121,7 @@ pub(super) fn watches(
         monitor.watch(client, slices, Input::Slice),
         monitor.watch(client, node, Input::Node),
         cidrs,
-        stream::poll_fn(move |context| noticed.poll_recv(context)).boxed(),
+        stream::poll_fn(move |context| input_receiver.poll_recv(context)).boxed(),
     ])
 }
 
@@ -133,7 +133,7 @@ struct Monitor {
     health: WatchHealth,
     failing: Gauge,
     logged: Mutex<HashSet<Cause>>,
-    notices: mpsc::UnboundedSender<Input>,
+    input_sender: mpsc::UnboundedSender<Input>,
     /// Cancelled when the API server rejects the field selector on the cluster IP of Services, as versions before 1.31 do.
     selector_rejected: CancellationToken,
 }
@@ -147,11 +147,11 @@ impl Monitor {
     ) -> BoxStream<'static, Input> {
         let guard = self.health.guard_of::<K>(self.clone());
         events::<Lenient<K>>(client.clone(), guard, selectors)
-            .filter_map(move |event| ready(convert(event).map(wrap)))
+            .filter_map(move |event| ready(convert_event(event).map(wrap)))
             .boxed()
     }
 
-    fn update(&self) {
+    fn update_failure_count(&self) {
         let failing = self.health.failures().len();
         self.failing.set(i64::try_from(failing).unwrap_or(i64::MAX));
         if failing == 0 && !std::mem::take(&mut *self.logged.lock()).is_empty() {
@@ -166,7 +166,7 @@ impl Observer for Monitor {
     fn listed(&self, _: ObjectKind) {}
 
     fn works(&self, _: ObjectKind) {
-        self.update();
+        self.update_failure_count();
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, _: Duration) {
@@ -178,11 +178,11 @@ impl Observer for Monitor {
             }
             (ObjectKind::Cidrs, _) => {
                 let is_permanent = matches!(Cause::of_watch(error), Cause::NotServed | Cause::Denied(_));
-                let _ = self.notices.send(Input::NoCidrs { is_permanent });
+                let _ = self.input_sender.send(Input::NoCidrs { is_permanent });
             }
             _ => {}
         }
-        self.update();
+        self.update_failure_count();
         let Some(failure) = self.health.failures().into_iter().find(|failure| failure.kind == kind) else {
             return;
         };
@@ -197,7 +197,7 @@ impl Observer for Monitor {
     }
 }
 
-fn convert<K: Watched + Resource + Default>(event: WatchEvent<Lenient<K>>) -> Option<Seen<K>> {
+fn convert_event<K: Watched + Resource + Default>(event: WatchEvent<Lenient<K>>) -> Option<Seen<K>> {
     match event {
         WatchEvent::ListBegins => Some(Seen::ListBegins),
         WatchEvent::ListEnds => Some(Seen::ListEnds),

@@ -91,7 +91,7 @@ fn fronts_in(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) -> Fron
             let mut serving = of_port(slices, port, family);
             serving.retain(|_, endpoint| endpoint.serving);
             let prefers_local = mode == Mode::Ipvs && serving.values().any(|endpoint| endpoint.local);
-            let under_policy = |is_local: bool| -> BTreeSet<Place> {
+            let endpoints_for_policy = |is_local: bool| -> BTreeSet<Place> {
                 let only_local = is_local && prefers_local;
                 serving
                     .iter()
@@ -99,14 +99,15 @@ fn fronts_in(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) -> Fron
                     .map(|(place, _)| *place)
                     .collect()
             };
-            let outside = service.external_ips.iter().chain(&service.vips);
-            for ip in outside.filter(|ip| Family::of(**ip) == family) {
-                fronts.insert(Front::Address(*ip, port.port), under_policy(service.external_local));
+            let external_addresses = service.external_ips.iter().chain(&service.vips);
+            for ip in external_addresses.filter(|ip| Family::of(**ip) == family) {
+                fronts.insert(Front::Address(*ip, port.port), endpoints_for_policy(service.external_local));
             }
             if let Some(node_port) = port.node_port {
-                fronts.insert(Front::NodePort(family, node_port), under_policy(service.external_local));
+                fronts
+                    .insert(Front::NodePort(family, node_port), endpoints_for_policy(service.external_local));
             }
-            fronts.insert(Front::Address(*ip, port.port), under_policy(service.internal_local));
+            fronts.insert(Front::Address(*ip, port.port), endpoints_for_policy(service.internal_local));
         }
     }
     fronts
@@ -120,9 +121,10 @@ pub fn is_stale(flow: &Flow, fronts: &Fronts, local: &BTreeSet<IpAddr>) -> bool 
 /// Like [`is_stale`], but calls `is_local` only for flows whose staleness depends on whether their destination is an address of the node.
 fn is_stale_if(flow: &Flow, fronts: &Fronts, is_local: impl FnOnce(IpAddr) -> bool) -> bool {
     let to = flow.destination;
-    let gone = |front| fronts.get(&front).map(|serving| !serving.contains(&flow.answers));
-    gone(Front::Address(to.ip, to.port))
-        .unwrap_or_else(|| gone(Front::NodePort(to.family(), to.port)) == Some(true) && is_local(to.ip))
+    let is_endpoint_gone = |front| fronts.get(&front).map(|serving| !serving.contains(&flow.answers));
+    is_endpoint_gone(Front::Address(to.ip, to.port)).unwrap_or_else(|| {
+        is_endpoint_gone(Front::NodePort(to.family(), to.port)) == Some(true) && is_local(to.ip)
+    })
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ const DUMP: u16 = 0x300;
 const TUPLE_ORIGINAL: u16 = 1;
 const ZONE: u16 = 18;
 /// The number of deletions that are sent together.
-const BATCH: usize = 256;
+const DELETE_BATCH_SIZE: usize = 256;
 
 /// A conntrack entry, with the attributes that identify it to the kernel.
 #[derive(Debug, Clone)]
@@ -59,13 +59,13 @@ impl Conntrack {
         let mut buffer = Vec::new();
         message(&mut buffer, GET, DUMP, 0, &of_family(family_number(family)), |_| {});
         let mut found = Vec::new();
-        self.0.request(&buffer, |_, body| found.extend(read(body).filter(|entry| keep(&entry.flow))))?;
+        self.0.request(&buffer, |_, body| found.extend(udp_entry(body).filter(|entry| keep(&entry.flow))))?;
         Ok(found)
     }
 
     /// Deletes entries. It is not an error if an entry has already expired.
     pub(super) fn delete(&mut self, family: Family, entries: &[TrackedFlow]) -> Result<(), SocketError> {
-        for part in entries.chunks(BATCH) {
+        for part in entries.chunks(DELETE_BATCH_SIZE) {
             let mut buffer = Vec::new();
             for (sequence, entry) in (0..).zip(part) {
                 message(&mut buffer, DELETE, 0, sequence, &of_family(family_number(family)), |buffer| {
@@ -89,8 +89,8 @@ impl Conntrack {
     }
 }
 
-fn read(body: &[u8]) -> Option<TrackedFlow> {
-    let attrs_at = body.get(Nfgenmsg::len()..)?;
+fn udp_entry(body: &[u8]) -> Option<TrackedFlow> {
+    let raw_attrs = body.get(Nfgenmsg::len()..)?;
     let (_, attrs) = OpGetDump::decode_request(body);
     let original = attrs.get_tuple_orig().ok()?;
     if original.get_tuple_proto().ok()?.get_proto_num().ok()? != Protocol::Udp.number() {
@@ -100,8 +100,8 @@ fn read(body: &[u8]) -> Option<TrackedFlow> {
     let (_, answers) = destination_and_source(&attrs.get_tuple_reply().ok()?)?;
     Some(TrackedFlow {
         flow: Flow { destination, answers },
-        original: find_attr(attrs_at, TUPLE_ORIGINAL)?.to_vec(),
-        zone: find_attr(attrs_at, ZONE).map(<[u8]>::to_vec),
+        original: find_attr(raw_attrs, TUPLE_ORIGINAL)?.to_vec(),
+        zone: find_attr(raw_attrs, ZONE).map(<[u8]>::to_vec),
     })
 }
 

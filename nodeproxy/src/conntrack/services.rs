@@ -32,22 +32,30 @@ impl UdpServices {
     /// A frontend becomes suspect, meaning that it may have stale entries, if it loses an endpoint or disappears. It also becomes suspect
     /// when it gets its first endpoints, because earlier flows have entries without NAT.
     pub fn update(&mut self, key: &ServiceKey, service: Option<&ServiceInfo>, slices: Option<&Slices>) {
-        let now = service.map(|service| fronts_in(self.mode, service, slices)).unwrap_or_default();
-        self.claim(key, now, |front| {
+        let new_fronts = service.map(|service| fronts_in(self.mode, service, slices)).unwrap_or_default();
+        self.claim(key, new_fronts, |front| {
             let cluster_ips = service.map_or(&[][..], |service| &service.cluster_ips);
             let external = !matches!(front, Front::Address(ip, _) if cluster_ips.contains(&ip));
             (external, service.map_or(0, |service| service.created))
         });
     }
 
-    pub(super) fn claim(&mut self, key: &ServiceKey, now: Fronts, rank: impl Fn(Front) -> (bool, i64)) {
+    pub(super) fn claim(
+        &mut self,
+        key: &ServiceKey,
+        new_fronts: Fronts,
+        rank: impl Fn(Front) -> (bool, i64),
+    ) {
         let old = self.by_service.remove(key).unwrap_or_default();
-        let before: BTreeMap<_, _> =
-            old.iter().chain(now.keys()).map(|front| (*front, self.serving(*front).cloned())).collect();
+        let before: BTreeMap<_, _> = old
+            .iter()
+            .chain(new_fronts.keys())
+            .map(|front| (*front, self.serving(*front).cloned()))
+            .collect();
         for front in old {
             self.release(key, front);
         }
-        for (front, places) in now {
+        for (front, places) in new_fronts {
             self.by_service.entry(key.clone()).or_default().push(front);
             let claims = self.by_port.entry(front.port()).or_default().entry(front).or_default();
             claims.insert((rank(front), key.clone()), places);
@@ -62,13 +70,13 @@ impl UdpServices {
     }
 
     fn release(&mut self, key: &ServiceKey, front: Front) {
-        let Some(of_port) = self.by_port.get_mut(&front.port()) else { return };
-        let claims = of_port.entry(front).or_default();
+        let Some(fronts_on_port) = self.by_port.get_mut(&front.port()) else { return };
+        let claims = fronts_on_port.entry(front).or_default();
         claims.retain(|(_, claimant), _| claimant != key);
         if claims.is_empty() {
-            of_port.remove(&front);
+            fronts_on_port.remove(&front);
         }
-        if of_port.is_empty() {
+        if fronts_on_port.is_empty() {
             self.by_port.remove(&front.port());
         }
     }
@@ -113,7 +121,7 @@ mod tests {
     use crate::track::{Cluster, Seen};
 
     /// Records the Service `name`, which was created in the year 2000 + `n` and has the endpoints 10.1.0.x:53.
-    fn put(udp: &mut UdpServices, name: &str, n: u8, port: &Value, endpoints: &[u8]) {
+    fn record_service(udp: &mut UdpServices, name: &str, n: u8, port: &Value, endpoints: &[u8]) {
         let metadata = json!({"namespace": "demo", "name": name, "creationTimestamp": format!("20{n:02}-01-01T00:00:00Z"),
             "labels": {"kubernetes.io/service-name": name}});
         let service = json!({"metadata": metadata,
@@ -129,7 +137,7 @@ mod tests {
     }
 
     /// Returns the number of serving endpoints of the address that all test Services claim, if it is suspect.
-    fn contested(udp: &mut UdpServices, port: u16) -> Option<usize> {
+    fn suspect_endpoint_count(udp: &mut UdpServices, port: u16) -> Option<usize> {
         udp.take_stale().get(&Front::Address([10, 96, 0, 9].into(), port)).map(BTreeSet::len)
     }
 
@@ -138,11 +146,11 @@ mod tests {
         let (mut udp, port) = (UdpServices::default(), json!({"port": 53, "protocol": "UDP"}));
         for (endpoints, suspect) in [(&[][..], None), (&[1], Some(1)), (&[1, 2, 3], None), (&[2, 3], Some(2))]
         {
-            put(&mut udp, "dns", 1, &port, endpoints);
-            assert_eq!(contested(&mut udp, 53), suspect, "{endpoints:?}");
+            record_service(&mut udp, "dns", 1, &port, endpoints);
+            assert_eq!(suspect_endpoint_count(&mut udp, 53), suspect, "{endpoints:?}");
         }
         udp.update(&ServiceKey::new("demo", "dns"), None, None);
-        assert_eq!(contested(&mut udp, 53), Some(0));
+        assert_eq!(suspect_endpoint_count(&mut udp, 53), Some(0));
         assert!(udp.by_port.is_empty() && udp.by_service.is_empty());
     }
 
@@ -183,26 +191,32 @@ mod tests {
     }
 
     #[test]
-    fn only_the_owners_endpoints_count() {
+    fn a_shared_frontend_has_only_the_endpoints_of_the_service_that_owns_it() {
         let (mut udp, port) = (UdpServices::default(), json!({"port": 53, "protocol": "UDP"}));
-        put(&mut udp, "a-young", 2, &port, &[1]);
-        put(&mut udp, "old", 1, &port, &[1, 2]);
-        assert_eq!(contested(&mut udp, 53), Some(2));
+        record_service(&mut udp, "a-young", 2, &port, &[1]);
+        record_service(&mut udp, "old", 1, &port, &[1, 2]);
+        assert_eq!(suspect_endpoint_count(&mut udp, 53), Some(2));
         udp.update(&ServiceKey::new("demo", "a-young"), None, None);
-        put(&mut udp, "b-young", 3, &port, &[7]);
-        assert_eq!(contested(&mut udp, 53), None);
+        record_service(&mut udp, "b-young", 3, &port, &[7]);
+        assert_eq!(suspect_endpoint_count(&mut udp, 53), None);
         udp.update(&ServiceKey::new("demo", "old"), None, None);
-        assert_eq!(contested(&mut udp, 53), Some(1));
-        put(&mut udp, "cluster-ip", 9, &port, &[1, 2, 3]);
-        assert_eq!(contested(&mut udp, 53), Some(3));
+        assert_eq!(suspect_endpoint_count(&mut udp, 53), Some(1));
+        record_service(&mut udp, "cluster-ip", 9, &port, &[1, 2, 3]);
+        assert_eq!(suspect_endpoint_count(&mut udp, 53), Some(3));
     }
 
     #[test]
     fn flows_to_an_external_ip_are_not_mistaken_for_those_of_a_node_port() {
         let mut udp = UdpServices::default();
-        put(&mut udp, "address", 1, &json!({"port": 30053, "protocol": "UDP"}), &[1, 2]);
+        record_service(&mut udp, "address", 1, &json!({"port": 30053, "protocol": "UDP"}), &[1, 2]);
         udp.take_stale();
-        put(&mut udp, "node-port", 2, &json!({"port": 53, "nodePort": 30053, "protocol": "UDP"}), &[7]);
-        assert_eq!(contested(&mut udp, 30053), Some(2));
+        record_service(
+            &mut udp,
+            "node-port",
+            2,
+            &json!({"port": 53, "nodePort": 30053, "protocol": "UDP"}),
+            &[7],
+        );
+        assert_eq!(suspect_endpoint_count(&mut udp, 30053), Some(2));
     }
 }

@@ -46,12 +46,12 @@ impl Cleaner {
         families: &[Family],
         observe: impl Fn(Family, u64, Duration) + Send + 'static,
     ) -> io::Result<Self> {
-        let (jobs, waiting) = mpsc::channel();
+        let (jobs, job_queue) = mpsc::channel();
         let (deleted, families) = (Arc::new(AtomicU64::new(0)), families.to_vec());
         let count = Arc::clone(&deleted);
         thread::Builder::new()
             .name("conntrack".to_owned())
-            .spawn(move || work(&waiting, &families, &count, observe))?;
+            .spawn(move || process_jobs(&job_queue, &families, &count, observe))?;
         Ok(Self { jobs, deleted })
     }
 
@@ -69,14 +69,14 @@ impl Cleaner {
     }
 }
 
-fn work(
-    waiting: &mpsc::Receiver<Job>,
+fn process_jobs(
+    job_queue: &mpsc::Receiver<Job>,
     families: &[Family],
     deleted: &AtomicU64,
     observe: impl Fn(Family, u64, Duration),
 ) {
-    while let Ok(mut job) = waiting.recv() {
-        while let Ok(more) = waiting.try_recv() {
+    while let Ok(mut job) = job_queue.recv() {
+        while let Ok(more) = job_queue.try_recv() {
             job.fronts.extend(more.fronts);
             job.local = more.local;
         }

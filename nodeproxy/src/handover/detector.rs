@@ -47,30 +47,31 @@ impl Detector {
         kernel.interference(Family::V4);
     }
 
-    /// Returns the strongest sign since the last call. `own` is the number of transactions that this proxy has committed since then.
-    pub(super) fn check(&mut self, own: usize) -> Option<Sign> {
+    /// Returns the strongest sign since the last call. `own_transactions` is the number of transactions that this proxy has committed
+    /// since then.
+    pub(super) fn check(&mut self, own_transactions: usize) -> Option<Sign> {
         let reader = self.reader.as_mut()?;
         let generation = reader.generation().ok()?;
         let commits =
             self.generation.replace(generation).map(|before| generation.wrapping_sub(before) as usize);
         // Our own transactions matter only when they create the chain that we watch.
-        let watching = self.backend == Backend::Nftables
+        let has_base_chains = self.backend == Backend::Nftables
             && self.traces.iter().all(|(_, traces)| traces.base_chain.is_some());
-        if commits == Some(0) || (watching && commits == Some(own)) {
+        if commits == Some(0) || (has_base_chains && commits == Some(own_transactions)) {
             return None;
         }
         let mut strongest = None;
-        for (family, known) in &mut self.traces {
+        for (family, last_traces) in &mut self.traces {
             let Ok(traces) = reader.read(*family) else { continue };
-            let before = std::mem::replace(known, traces);
+            let before = std::mem::replace(last_traces, traces);
             // kube-proxy may have recreated the chain that we had just added.
-            let contested = self.backend == Backend::Nftables
-                && own > 0
+            let may_be_recreated = self.backend == Backend::Nftables
+                && own_transactions > 0
                 && before.base_chain.is_none()
                 && traces.base_chain.is_some()
-                && commits > Some(own);
-            let sign = traces.sign(before, self.backend, own > 0);
-            strongest = strongest.max(sign).max(contested.then_some(Sign::Disturbed));
+                && commits > Some(own_transactions);
+            let sign = traces.sign(before, self.backend, own_transactions > 0);
+            strongest = strongest.max(sign).max(may_be_recreated.then_some(Sign::Disturbed));
         }
         strongest
     }

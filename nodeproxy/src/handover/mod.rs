@@ -68,7 +68,7 @@ pub(crate) struct Handover {
     proxy_name: Option<String>,
     families: Vec<Family>,
     /// The families that have Services, once they are known.
-    used: Option<Vec<Family>>,
+    used_families: Option<Vec<Family>>,
     backend: Backend,
     /// The node's lock. An abstract socket belongs to the network namespace, and is released however the process exits.
     lock: Option<UnixListener>,
@@ -77,7 +77,7 @@ pub(crate) struct Handover {
     detector: Detector,
     search: Search,
     runtime: Handle,
-    searching: Option<JoinHandle<Finding>>,
+    search_task: Option<JoinHandle<Finding>>,
     /// The result of the last search.
     kube_proxy: Option<KubeProxy>,
     /// The strongest sign of kube-proxy that is not yet explained, or that made this proxy withdraw.
@@ -103,14 +103,14 @@ impl Handover {
             since: Instant::now(),
             proxy_name,
             families: families.to_vec(),
-            used: None,
+            used_families: None,
             backend,
             lock: None,
             ignores_lock: false,
             detector: Detector::new(families, backend),
             search,
             runtime,
-            searching: None,
+            search_task: None,
             kube_proxy: None,
             sign: None,
             has_served: false,
@@ -133,12 +133,12 @@ impl Handover {
 
     /// Sets the families that have Services. kube-proxy has to sync only these families before this proxy hands the node over.
     pub(crate) fn set_used(&mut self, has_services: impl Fn(Family) -> bool) {
-        let mut used: Vec<Family> =
+        let mut used_families: Vec<Family> =
             self.families.iter().copied().filter(|family| has_services(*family)).collect();
-        if used.is_empty() {
-            used.extend(self.families.first());
+        if used_families.is_empty() {
+            used_families.extend(self.families.first());
         }
-        self.used = Some(used);
+        self.used_families = Some(used_families);
     }
 
     /// Whether rules of kube-proxy's mode `iptables` or `ipvs` are on the node, and can serve the traffic that this proxy's table does not
@@ -157,7 +157,7 @@ impl Handover {
         if self.proxy_name.is_none() {
             let had_chains = self.has_iptables_chains();
             let sign = self.detector.check(own_transactions);
-            self.notice(sign);
+            self.handle_sign(sign);
             let is_first_sync = self.backend == Backend::Nftables
                 && sign.is_none()
                 && !had_chains
@@ -172,11 +172,11 @@ impl Handover {
     pub(crate) async fn check_thoroughly(&mut self) {
         if self.proxy_name.is_none() && self.role == Role::Serving {
             let sign = self.detector.check_legacy_iptables().await;
-            self.notice(sign);
+            self.handle_sign(sign);
         }
     }
 
-    fn notice(&mut self, sign: Option<Sign>) {
+    fn handle_sign(&mut self, sign: Option<Sign>) {
         if sign.is_none() || matches!(self.role, Role::Starting | Role::Waiting) {
             return;
         }
@@ -192,15 +192,15 @@ impl Handover {
 
     /// Completes when nftables may have changed or a search has finished. In the second case, it returns the search's result. Cancel safe.
     pub(crate) async fn wake(&mut self) -> Option<Finding> {
-        let Some(searching) = &mut self.searching else {
+        let Some(search_task) = &mut self.search_task else {
             self.detector.notified().await;
             return None;
         };
         let finding = tokio::select! {
-            finding = searching => finding.ok(),
+            finding = search_task => finding.ok(),
             () = self.detector.notified() => return None,
         };
-        self.searching = None;
+        self.search_task = None;
         if finding.is_none() {
             self.search_after(SEARCH_INTERVAL);
         }
@@ -220,14 +220,14 @@ impl Handover {
                     self.take_over();
                 } else if self.role == Role::Starting {
                     self.wait();
-                } else if locked && self.rules_would_freeze() {
+                } else if locked && self.rules_would_go_stale() {
                     self.resume();
                 }
             }
             Role::Paused if present => self.wait(),
-            _ if present && self.other_has_synced() => self.wait(),
+            _ if present && self.kube_proxy_has_synced() => self.wait(),
             Role::Listening if present => self.role = Role::Yielding,
-            _ if present && (self.other_has_failed() || began > self.since + BIND_GRACE_PERIOD) => {
+            _ if present && (self.kube_proxy_has_failed() || began > self.since + BIND_GRACE_PERIOD) => {
                 self.warn_of_missing_sync();
             }
             _ if absent && began > self.since + BIND_GRACE_PERIOD => {
@@ -252,22 +252,22 @@ impl Handover {
 
     /// Completes a hand-over that is in progress, so that an exit leaves no rule that overrides kube-proxy.
     pub(crate) async fn finish(&mut self) {
-        let settle = async {
+        let finish_handover = async {
             while !matches!(self.role, Role::Starting | Role::Serving | Role::Waiting) || self.has_leftovers()
             {
                 if let Some(finding) = self.wake().await {
                     self.decide(finding).await;
                 }
-                if self.other_has_failed() && !self.other_has_synced() {
+                if self.kube_proxy_has_failed() && !self.kube_proxy_has_synced() {
                     break;
                 }
             }
         };
-        let _ = timeout(EXIT_LIMIT, settle).await;
+        let _ = timeout(EXIT_LIMIT, finish_handover).await;
         if self.kube_proxy.is_none() || !self.has_served {
             return;
         }
-        if self.role.writes_rules() && !self.other_has_synced() {
+        if self.role.writes_rules() && !self.kube_proxy_has_synced() {
             tracing::warn!(
                 "kube-proxy has not synced yet, so this proxy's rules stay and will override its rules; restart kube-proxy to remove them"
             );
@@ -322,7 +322,7 @@ impl Handover {
     fn take_over(&mut self) {
         let mut traces = self.families.iter().map(|family| self.detector.traces(*family));
         let has_canary = traces.any(|traces| traces.canary.is_some() || traces.ipvs_canary.is_some());
-        let knows_services = self.used.is_some();
+        let knows_services = self.used_families.is_some();
         if !knows_services && (self.role == Role::Waiting || has_canary) {
             return;
         }
@@ -351,7 +351,7 @@ impl Handover {
 
     fn warn_of_missing_sync(&mut self) {
         if !std::mem::replace(&mut self.has_warned, true) {
-            let families: Vec<String> = self.unsynced().map(|family| family.to_string()).collect();
+            let families: Vec<String> = self.unsynced_families().map(|family| family.to_string()).collect();
             tracing::warn!(
                 families = families.join(", "),
                 "kube-proxy runs but has not synced; this proxy keeps the rules up to date until it has. If this lasts, read \
@@ -373,18 +373,19 @@ impl Handover {
     }
 
     fn search_after(&mut self, delay: Duration) {
-        if self.searching.is_some() {
+        if self.search_task.is_some() {
             return;
         }
         let (search, previous) = (self.search.clone(), self.kube_proxy.clone());
-        let with_synced = self.role.writes_rules() || !self.leftovers.is_empty() || !self.other_has_synced();
+        let read_sync_status =
+            self.role.writes_rules() || !self.leftovers.is_empty() || !self.kube_proxy_has_synced();
         // A proxy with `--service-proxy-name` runs alongside kube-proxy, and waits only for the lock.
-        let named = self.proxy_name.is_some();
-        self.searching = Some(self.runtime.spawn(async move {
+        let is_named_proxy = self.proxy_name.is_some();
+        self.search_task = Some(self.runtime.spawn(async move {
             tokio::time::sleep(delay).await;
             Finding {
                 began: Instant::now(),
-                found: if named { None } else { search.run(previous, with_synced).await },
+                found: if is_named_proxy { None } else { search.run(previous, read_sync_status).await },
             }
         }));
     }
@@ -413,7 +414,7 @@ impl Handover {
             };
             let result = match kube_proxy_backend {
                 _ if !complete && !force => Ok(false),
-                Some(_) if !complete && self.used().contains(&family) => Ok(false),
+                Some(_) if !complete && self.used_families().contains(&family) => Ok(false),
                 Some(Backend::Iptables) if shares_chains_with_ipvs => {
                     migrate::flush_filter_chains(family).await.map(|()| true)
                 }

@@ -18,7 +18,7 @@ pub(super) struct Listener {
 
 /// Whether a socket that `user` owns can belong to a proxy. That is the case only for root and for the user of this process.
 pub(super) fn is_privileged(user: u32) -> bool {
-    user == 0 || fs::metadata("/proc/self").is_ok_and(|own| own.uid() == user)
+    user == 0 || fs::metadata("/proc/self").is_ok_and(|this_process| this_process.uid() == user)
 }
 
 /// Whether the holder of an abstract Unix socket is certainly not one of our proxies.

@@ -56,10 +56,10 @@ impl Search {
 
     /// Searches for kube-proxy. `previous` is the result of the last search: a kube-proxy that has become too slow to respond still counts
     /// as running.
-    pub(super) async fn run(&self, previous: Option<KubeProxy>, with_synced: bool) -> Option<KubeProxy> {
+    pub(super) async fn run(&self, previous: Option<KubeProxy>, read_sync_status: bool) -> Option<KubeProxy> {
         let listeners = peers::listeners();
-        let metrics = refine(&self.metrics, &listeners);
-        let health = refine(&self.health, &listeners);
+        let metrics = adjust_to_listeners(&self.metrics, &listeners);
+        let health = adjust_to_listeners(&self.health, &listeners);
         let (modes, checks) = join(get_all(&metrics, "/proxyMode"), get_all(&health, "/livez")).await;
         let mut found = KubeProxy::default();
         for (address, body) in &modes {
@@ -70,10 +70,10 @@ impl Search {
             };
             (found.address, found.backend) = (Some(*address), Some(backend));
             found.uses_ipvs = matches!(body.as_deref(), Ok("ipvs"));
-            if !with_synced {
+            if !read_sync_status {
                 found.synced = previous.and_then(|previous| previous.synced);
             } else if let Ok(metrics) = get(*address, "/metrics").await {
-                found.synced = Some(synced(&metrics));
+                found.synced = Some(synced_families(&metrics));
                 found.has_failed = has_failed(&metrics);
             }
             return Some(found);
@@ -81,26 +81,29 @@ impl Search {
         let healthy =
             checks.iter().find(|(_, body)| body.as_ref().is_ok_and(|body| body.contains("\"lastUpdated\"")));
         found.address = healthy.map(|(address, _)| *address);
-        let known = previous.as_ref().and_then(|previous| previous.address);
-        let slow = modes.iter().chain(&checks).any(|(address, body)| {
-            Some(*address) == known
+        let previous_address = previous.as_ref().and_then(|previous| previous.address);
+        let timed_out = modes.iter().chain(&checks).any(|(address, body)| {
+            Some(*address) == previous_address
                 && body.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut)
         });
-        if slow {
+        if timed_out {
             return previous;
         }
         if found.address.is_none() {
-            found.pid =
-                previous.and_then(|previous| previous.pid).filter(|pid| is_kube_proxy(*pid)).or_else(process);
+            found.pid = previous
+                .and_then(|previous| previous.pid)
+                .filter(|pid| is_kube_proxy(*pid))
+                .or_else(find_kube_proxy_process);
         }
         (found.address.is_some() || found.pid.is_some()).then_some(found)
     }
 }
 
-fn candidates(configured: Option<SocketAddr>, usual: u16) -> Vec<SocketAddr> {
+fn candidates(configured: Option<SocketAddr>, default_port: u16) -> Vec<SocketAddr> {
     let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
     let specific = configured.map(|address| address.ip()).filter(|ip| !ip.is_unspecified());
-    let ports = configured.map(|address| address.port()).filter(|port| *port != 0).into_iter().chain([usual]);
+    let ports =
+        configured.map(|address| address.port()).filter(|port| *port != 0).into_iter().chain([default_port]);
     let mut all: Vec<_> = ports
         .flat_map(|port| loopback.into_iter().chain(specific).map(move |ip| SocketAddr::new(ip, port)))
         .collect();
@@ -111,7 +114,7 @@ fn candidates(configured: Option<SocketAddr>, usual: u16) -> Vec<SocketAddr> {
 
 /// Adds to `candidates` the other addresses on which a privileged process listens on a candidate's port, such as the node's own address.
 /// Removes the candidates on whose port only unprivileged processes listen.
-fn refine(candidates: &[SocketAddr], listeners: &[Listener]) -> Vec<SocketAddr> {
+fn adjust_to_listeners(candidates: &[SocketAddr], listeners: &[Listener]) -> Vec<SocketAddr> {
     let mut refined = Vec::new();
     for candidate in candidates {
         let (privileged, others): (Vec<&Listener>, Vec<&Listener>) = (listeners.iter())
@@ -152,7 +155,7 @@ async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
 }
 
 /// The families whose first sync is done, according to kube-proxy's metrics. Older versions have one series for both families.
-fn synced(metrics: &str) -> Vec<Family> {
+fn synced_families(metrics: &str) -> Vec<Family> {
     let series = metrics
         .lines()
         .filter_map(|line| line.strip_prefix("kubeproxy_sync_proxy_rules_last_timestamp_seconds"));
@@ -172,7 +175,7 @@ fn has_failed(metrics: &str) -> bool {
 }
 
 /// Returns the ID of a visible kube-proxy process, regardless of the ports that it uses.
-fn process() -> Option<u32> {
+fn find_kube_proxy_process() -> Option<u32> {
     let entries = fs::read_dir("/proc").ok()?.flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).find(|pid| is_kube_proxy(*pid))
 }
@@ -193,7 +196,13 @@ mod tests {
     #[case(" 0", &[])]
     #[case(" 1.7e+09", &[Family::V4, Family::V6])]
     #[case("{ip_family=\"IPv6\"} 1.7e+09", &[Family::V6])]
-    fn metrics_show_the_first_sync(#[case] series: &str, #[case] families: &[Family]) {
-        assert_eq!(synced(&format!("kubeproxy_sync_proxy_rules_last_timestamp_seconds{series}\n")), families);
+    fn synced_families_are_read_from_the_last_sync_timestamp(
+        #[case] series: &str,
+        #[case] families: &[Family],
+    ) {
+        assert_eq!(
+            synced_families(&format!("kubeproxy_sync_proxy_rules_last_timestamp_seconds{series}\n")),
+            families
+        );
     }
 }

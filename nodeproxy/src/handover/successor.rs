@@ -7,8 +7,8 @@ use crate::config::Backend;
 
 impl Handover {
     /// The families that have Services. Until the Services are known, all families count.
-    pub(super) fn used(&self) -> &[Family] {
-        self.used.as_deref().unwrap_or(&self.families)
+    pub(super) fn used_families(&self) -> &[Family] {
+        self.used_families.as_deref().unwrap_or(&self.families)
     }
 
     pub(super) fn has_synced(&self, family: Family) -> bool {
@@ -22,12 +22,12 @@ impl Handover {
         synced.contains(&family) && !lacks_chains
     }
 
-    pub(super) fn unsynced(&self) -> impl Iterator<Item = Family> {
-        self.used().iter().copied().filter(|family| !self.has_synced(*family))
+    pub(super) fn unsynced_families(&self) -> impl Iterator<Item = Family> {
+        self.used_families().iter().copied().filter(|family| !self.has_synced(*family))
     }
 
-    pub(super) fn other_has_synced(&self) -> bool {
-        self.unsynced().next().is_none()
+    pub(super) fn kube_proxy_has_synced(&self) -> bool {
+        self.unsynced_families().next().is_none()
     }
 
     /// Whether kube-proxy may use IPVS, which is assumed if its mode is unknown. Returns `None` if no kube-proxy was found.
@@ -35,18 +35,18 @@ impl Handover {
         self.kube_proxy.as_ref().map(|found| found.uses_ipvs || found.backend.is_none())
     }
 
-    pub(super) fn other_has_failed(&self) -> bool {
+    pub(super) fn kube_proxy_has_failed(&self) -> bool {
         self.kube_proxy.as_ref().is_some_and(|found| found.has_failed)
     }
 
     /// Whether each family with Services has the chains of a complete sync in mode `iptables`.
     pub(super) fn has_iptables_chains(&self) -> bool {
-        self.used().iter().all(|family| self.detector.traces(*family).iptables_node_ports.is_some())
+        self.used_families().iter().all(|family| self.detector.traces(*family).iptables_node_ports.is_some())
     }
 
     /// Whether a family's traffic depends on rules that nothing updates: the rules belong to this proxy's back end, and kube-proxy does not
     /// replace them.
-    pub(super) fn rules_would_freeze(&self) -> bool {
+    pub(super) fn rules_would_go_stale(&self) -> bool {
         let Some(found) = self.kube_proxy.as_ref().filter(|found| found.synced.is_some()) else {
             return false;
         };
@@ -60,6 +60,6 @@ impl Handover {
         };
         // If kube-proxy uses the same back end and has not failed, its first sync may only be slow, and our writes would disturb that sync.
         let may_write = found.has_failed || found.backend != Some(self.backend);
-        self.used.is_some() && may_write && self.unsynced().any(has_rules)
+        self.used_families.is_some() && may_write && self.unsynced_families().any(has_rules)
     }
 }

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::endpoint::ServiceKey;
 
-const WEIGHT: &str = "x-load-balancing-endpoint-weight";
+const WEIGHT_HEADER: &str = "x-load-balancing-endpoint-weight";
 
 /// The desired health check node port of a Service, with its number of local endpoints in each family.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,13 +124,14 @@ impl HealthPorts {
         addresses: impl Fn(Family) -> Option<Vec<IpAddr>>,
     ) -> Result<(), (SocketAddr, io::Error)> {
         self.failed.remove(service);
-        let places = wanted.as_ref().map(|wanted| places(wanted, addresses)).unwrap_or_default();
+        let listen_addresses =
+            wanted.as_ref().map(|wanted| listen_addresses(wanted, addresses)).unwrap_or_default();
         // As in kube-proxy 1.34, the port of a single-stack Service responds in both families if it is open on all addresses.
         let is_single_stack = wanted.as_ref().is_some_and(|wanted| wanted.endpoints.len() == 1);
         let is_dual_stack = |address: SocketAddr| is_single_stack && address.ip().is_unspecified();
         let mut open = BTreeMap::new();
         for (address, mut listener) in self.open.remove(service).unwrap_or_default() {
-            if places.iter().any(|(_, place)| *place == address)
+            if listen_addresses.iter().any(|(_, listen_address)| *listen_address == address)
                 && listener.is_dual_stack == is_dual_stack(address)
             {
                 open.insert(address, listener);
@@ -142,7 +143,7 @@ impl HealthPorts {
         }
         let Some(wanted) = wanted else { return Ok(()) };
         let mut result = Ok(());
-        for (family, address) in places {
+        for (family, address) in listen_addresses {
             let count = wanted.endpoints.get(&family).copied().unwrap_or(0);
             if let Some(listener) = open.get(&address) {
                 listener.count.store(count, Ordering::Relaxed);
@@ -198,8 +199,11 @@ impl HealthPorts {
     }
 }
 
-fn places(wanted: &Wanted, addresses: impl Fn(Family) -> Option<Vec<IpAddr>>) -> Vec<(Family, SocketAddr)> {
-    let mut places = Vec::new();
+fn listen_addresses(
+    wanted: &Wanted,
+    addresses: impl Fn(Family) -> Option<Vec<IpAddr>>,
+) -> Vec<(Family, SocketAddr)> {
+    let mut listen_addresses = Vec::new();
     for family in wanted.endpoints.keys() {
         let all = || {
             vec![match family {
@@ -208,9 +212,9 @@ fn places(wanted: &Wanted, addresses: impl Fn(Family) -> Option<Vec<IpAddr>>) ->
             }]
         };
         let ips = addresses(*family).unwrap_or_else(all);
-        places.extend(ips.into_iter().map(|ip| (*family, SocketAddr::new(ip, wanted.port))));
+        listen_addresses.extend(ips.into_iter().map(|ip| (*family, SocketAddr::new(ip, wanted.port))));
     }
-    places
+    listen_addresses
 }
 
 async fn respond(State(state): State<PortState>) -> Response {
@@ -222,7 +226,7 @@ async fn respond(State(state): State<PortState>) -> Response {
         (header::CONNECTION.as_str(), "close".to_owned()),
         (header::CONTENT_TYPE.as_str(), "application/json".to_owned()),
         (header::X_CONTENT_TYPE_OPTIONS.as_str(), "nosniff".to_owned()),
-        (WEIGHT, count.to_string()),
+        (WEIGHT_HEADER, count.to_string()),
     ];
     (status, headers, body(&state.service, count, healthy)).into_response()
 }

@@ -39,33 +39,37 @@ impl Routes {
         backend: Backend,
         configuration: Option<&Value>,
     ) -> Self {
-        let [healthz, livez] = [("healthz", true), ("livez", false)]
-            .map(|(name, with_node)| check(name, with_node, &mut registry.lock()));
-        let own = Router::new().route("/livez", livez).route("/readyz", get(ready));
+        let [healthz, livez] = [("healthz", true), ("livez", false)].map(|(name, check_node_eligibility)| {
+            health_check_route(name, check_node_eligibility, &mut registry.lock())
+        });
+        let common_routes = Router::new().route("/livez", livez).route("/readyz", get(ready));
         let scrapes = Router::new().route("/metrics", get(scrape)).with_state(registry);
-        let probes = own.clone().route("/startupz", get(started)).with_state(health.clone());
+        let probes = common_routes.clone().route("/startupz", get(started)).with_state(health.clone());
         let mut metrics =
             scrapes.clone().route("/healthz", get("ok")).route("/proxyMode", get(backend.as_str()));
         if let Some(configuration) = configuration {
             metrics = metrics.route("/configz", get(Json(json!({"kubeproxy.config.k8s.io": configuration}))));
         }
         let [health, metrics, probes] =
-            [own.route("/healthz", healthz).with_state(health), metrics, probes.merge(scrapes)].map(
-                |router| {
+            [common_routes.route("/healthz", healthz).with_state(health), metrics, probes.merge(scrapes)]
+                .map(|router| {
                     router.layer(map_response(async |response: Response| {
                         ([(header::SERVER, IDENTITY)], response)
                     }))
-                },
-            );
+                });
         Self { health, metrics, probes }
     }
 }
 
-fn check(name: &str, with_node: bool, registry: &mut Registry) -> MethodRouter<Health> {
+fn health_check_route(
+    name: &str,
+    check_node_eligibility: bool,
+    registry: &mut Registry,
+) -> MethodRouter<Health> {
     let responses = Family::<[(&str, u16); 1], Counter>::default();
     registry.register(format!("kubeproxy_proxy_{name}"), format!("Responses of /{name}"), responses.clone());
     get(move |State(health): State<Health>| async move {
-        let shown = health.show(with_node);
+        let shown = health.show(check_node_eligibility);
         let status = if shown.healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         responses.get_or_create(&[("code", status.as_u16())]).inc();
         (status, [(header::X_CONTENT_TYPE_OPTIONS, "nosniff")], Json(shown))
@@ -74,18 +78,18 @@ fn check(name: &str, with_node: bool, registry: &mut Registry) -> MethodRouter<H
 
 async fn ready(State(health): State<Health>) -> (StatusCode, String) {
     let passes = health.is_ready() && health.obstacle().is_none();
-    verdict(passes, &health, "waiting for the first sync, or for another proxy to stop")
+    probe_response(passes, &health, "waiting for the first sync, or for another proxy to stop")
 }
 
 async fn started(State(health): State<Health>) -> (StatusCode, String) {
-    verdict(health.has_started(), &health, "waiting for the API server or the first sync")
+    probe_response(health.has_started(), &health, "waiting for the API server or the first sync")
 }
 
-fn verdict(passes: bool, health: &Health, usual_cause: &str) -> (StatusCode, String) {
+fn probe_response(passes: bool, health: &Health, default_cause: &str) -> (StatusCode, String) {
     if passes {
         return (StatusCode::OK, "ok".to_owned());
     }
-    (StatusCode::SERVICE_UNAVAILABLE, health.obstacle().unwrap_or_else(|| usual_cause.to_owned()))
+    (StatusCode::SERVICE_UNAVAILABLE, health.obstacle().unwrap_or_else(|| default_cause.to_owned()))
 }
 
 async fn scrape(State(registry): State<Arc<Mutex<Registry>>>) -> Response {

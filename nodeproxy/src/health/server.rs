@@ -8,7 +8,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::listen::dual_stack;
 
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A port cannot be bound.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +56,7 @@ impl Server {
         tracing::warn!(%error, "failed to bind a port; retrying");
         self.serve(async move {
             loop {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
                 if let Ok(listener) = dual_stack(error.address) {
                     tracing::info!(address = %error.address, "bound the port");
                     break listener;

@@ -11,9 +11,9 @@ use serde::Serialize;
 
 #[derive(Debug)]
 struct Inner {
-    late: Duration,
+    max_pending: Duration,
     /// The time since which changes have been pending.
-    waiting: Option<Instant>,
+    pending_since: Option<Instant>,
     updated: Option<Timestamp>,
     eligible: bool,
     /// Another proxy serves the node.
@@ -45,11 +45,11 @@ pub struct Shown {
 }
 
 impl Health {
-    /// Creates a state without pending changes. The proxy is unhealthy once changes have been pending for `late`.
-    pub fn new(late: Duration) -> Self {
+    /// Creates a state without pending changes. The proxy is unhealthy once changes have been pending for `max_pending`.
+    pub fn new(max_pending: Duration) -> Self {
         Self(Arc::new(Mutex::new(Inner {
-            late,
-            waiting: None,
+            max_pending,
+            pending_since: None,
             updated: None,
             eligible: true,
             standby: false,
@@ -67,13 +67,13 @@ impl Health {
 
     /// Records that changes are pending.
     pub fn queued(&self, now: Instant) {
-        self.0.lock().waiting.get_or_insert(now);
+        self.0.lock().pending_since.get_or_insert(now);
     }
 
     /// Records that the rules are up to date.
     pub fn updated(&self) {
         let mut inner = self.0.lock();
-        inner.waiting = None;
+        inner.pending_since = None;
         inner.updated = Some(Timestamp::now());
     }
 
@@ -85,7 +85,7 @@ impl Health {
     /// Starts or ends the wait for another proxy. A waiting proxy is live, but neither ready nor healthy.
     pub(crate) fn set_standby(&self, standby: bool) {
         let mut inner = self.0.lock();
-        (inner.standby, inner.waiting, inner.updated) = (standby, None, None);
+        (inner.standby, inner.pending_since, inner.updated) = (standby, None, None);
     }
 
     /// Records that the proxy serves the node, or could take over.
@@ -120,23 +120,23 @@ impl Health {
     /// Whether no change has been pending for too long.
     pub fn is_healthy(&self, now: Instant) -> bool {
         let inner = self.0.lock();
-        inner.waiting.is_none_or(|since| now.saturating_duration_since(since) < inner.late)
+        inner.pending_since.is_none_or(|since| now.saturating_duration_since(since) < inner.max_pending)
     }
 
-    /// Builds the response. With `node_too`, the node's eligibility counts as well, as on `/healthz`.
-    pub fn show(&self, node_too: bool) -> Shown {
-        let works = self.is_healthy(Instant::now());
+    /// Builds the response. With `check_node_eligibility`, the node's eligibility counts as well, as on `/healthz`.
+    pub fn show(&self, check_node_eligibility: bool) -> Shown {
+        let is_up_to_date = self.is_healthy(Instant::now());
         let (updated, eligible, standby) = {
             let inner = self.0.lock();
             (inner.updated, inner.eligible, inner.standby)
         };
-        let healthy = works && (!node_too || (eligible && !standby));
+        let healthy = is_up_to_date && (!check_node_eligibility || (eligible && !standby));
         let now = Timestamp::now();
         let at = if healthy { Some(now) } else { updated };
         Shown {
             last_updated: at.map_or_else(String::new, |at| at.to_string()),
             current_time: now.to_string(),
-            node_eligible: node_too.then_some(eligible),
+            node_eligible: check_node_eligibility.then_some(eligible),
             healthy,
         }
     }

@@ -51,7 +51,7 @@ pub(super) fn script(current: &Ruleset, desired: &Ruleset) -> String {
 /// Replaces the text of each intact chain in `saved` with its text in `written`, and returns the number of damaged chains.
 ///
 /// `iptables-save` rewords rules, so a saved chain counts as intact if its rules have the same effect as the rules that were written.
-pub(super) fn recognize(saved: &mut Ruleset, written: &Ruleset) -> usize {
+pub(super) fn normalize_intact_chains(saved: &mut Ruleset, written: &Ruleset) -> usize {
     let mut damaged = 0;
     for (table, chains) in written {
         for (chain, rules) in chains {
@@ -91,14 +91,14 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_jump_is_restored_and_foreign_rules_stay() {
+    fn script_restores_a_missing_jump_and_keeps_rules_of_other_programs() {
         let foreign =
             "-A OUTPUT -m comment --comment \"not -j KUBE-SERVICES \" -j KUBE-ROUTER\n:KUBE-ROUTER - [0:0]";
         let text = BEFORE
             .replace("-A OUTPUT -j KUBE-SERVICES", foreign)
             .replace("-j DNAT", "-m comment --comment x -j DNAT");
         let mut saved = parse(&text);
-        assert_eq!(recognize(&mut saved, &parse(BEFORE)), 1);
+        assert_eq!(normalize_intact_chains(&mut saved, &parse(BEFORE)), 1);
         assert_eq!(script(&saved, &parse(BEFORE)), "*nat\n-I OUTPUT -j KUBE-SERVICES\nCOMMIT\n");
     }
 }

@@ -45,7 +45,7 @@ pub(crate) fn render(
     variant: Variant,
     skip: &BTreeSet<ServiceKey>,
 ) -> String {
-    let mut text = Text::new(known, family);
+    let mut text = RuleCollector::new(known, family);
     let mut services: Vec<_> = known.cluster.services().filter(|(key, _)| !skip.contains(key)).collect();
     services.sort_by_key(|(key, _)| *key);
     let owners = Owners::of(known.cluster, family);
@@ -69,7 +69,7 @@ fn hash(text: &str) -> String {
 }
 
 /// Collects the rules while they are rendered.
-struct Text<'a> {
+struct RuleCollector<'a> {
     known: Known<'a>,
     family: Family,
     /// Chains of `nat` with their rules.
@@ -82,7 +82,7 @@ struct Text<'a> {
     health: Vec<String>,
 }
 
-impl<'a> Text<'a> {
+impl<'a> RuleCollector<'a> {
     const fn new(known: Known<'a>, family: Family) -> Self {
         Self {
             known,
@@ -135,7 +135,7 @@ impl<'a> Text<'a> {
             Family::V6 => "-p ipv6-icmp -m icmp6 --icmpv6-type 128",
         };
         for ip in self.known.cluster.assigned_addresses(self.family) {
-            let to = format!("-m comment --comment \"assigned load balancer IP\" -d {}", host(ip));
+            let to = format!("-m comment --comment \"assigned load balancer IP\" -d {}", host_cidr(ip));
             self.services.push(format!("{to} {ping} -j REDIRECT"));
             // TCP is rejected with a reset. For a client on the same link, the kernel sends an ICMP redirect, which uses up the rate limit
             // that an ICMP rejection would need.
@@ -149,14 +149,14 @@ impl<'a> Text<'a> {
         let localhost = variant.localhost_node_ports.map(|enabled| enabled && self.family == Family::V4);
         let mark = format!("{:#x}", self.known.settings.mark);
         let mut out = String::new();
-        let own = [
+        let proxy_chains = [
             "KUBE-EXTERNAL-SERVICES",
             "KUBE-FORWARD",
             "KUBE-NODEPORTS",
             "KUBE-PROXY-FIREWALL",
             "KUBE-SERVICES",
         ];
-        table(&mut out, "filter", &own);
+        declare_table(&mut out, "filter", &proxy_chains);
         if localhost == Some(true) || (variant.routes_loopback && self.family == Family::V4) {
             // route_localnet would expose loopback to neighbours (CVE-2020-8558). The kubelet writes the same rule.
             out.push_str(
@@ -183,10 +183,10 @@ impl<'a> Text<'a> {
             };
             let _ = writeln!(out, "-A {from} {new}-m comment --comment \"{comment}\" -j {to}");
         }
-        list(&mut out, "KUBE-NODEPORTS", &self.health);
-        list(&mut out, "KUBE-SERVICES", &self.blocked_services);
-        list(&mut out, "KUBE-EXTERNAL-SERVICES", &self.blocked_external);
-        list(&mut out, "KUBE-PROXY-FIREWALL", &self.firewall);
+        append_rules(&mut out, "KUBE-NODEPORTS", &self.health);
+        append_rules(&mut out, "KUBE-SERVICES", &self.blocked_services);
+        append_rules(&mut out, "KUBE-EXTERNAL-SERVICES", &self.blocked_external);
+        append_rules(&mut out, "KUBE-PROXY-FIREWALL", &self.firewall);
         // kube-proxy's mode `ipvs` has no such rule, so asymmetric routes work there.
         if !variant.forward_invalid && self.known.cluster.mode() != Mode::Ipvs {
             let _ = writeln!(out, "-A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP");
@@ -200,9 +200,9 @@ impl<'a> Text<'a> {
             "-A KUBE-FORWARD -m comment --comment \"kubernetes forwarding conntrack rule\" -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"
         );
         out.push_str("COMMIT\n");
-        let mut own = vec!["KUBE-MARK-MASQ", "KUBE-NODEPORTS", "KUBE-POSTROUTING", "KUBE-SERVICES"];
-        own.extend(self.chains.keys().map(String::as_str));
-        table(&mut out, "nat", &own);
+        let mut proxy_chains = vec!["KUBE-MARK-MASQ", "KUBE-NODEPORTS", "KUBE-POSTROUTING", "KUBE-SERVICES"];
+        proxy_chains.extend(self.chains.keys().map(String::as_str));
+        declare_table(&mut out, "nat", &proxy_chains);
         for (from, comment, to) in [
             ("PREROUTING", "kubernetes service portals", "KUBE-SERVICES"),
             ("OUTPUT", "kubernetes service portals", "KUBE-SERVICES"),
@@ -217,10 +217,10 @@ impl<'a> Text<'a> {
             out,
             "-A KUBE-POSTROUTING -m comment --comment \"kubernetes service traffic requiring SNAT\" -j MASQUERADE --random-fully"
         );
-        list(&mut out, "KUBE-SERVICES", &self.services);
-        list(&mut out, "KUBE-NODEPORTS", &self.node_ports);
+        append_rules(&mut out, "KUBE-SERVICES", &self.services);
+        append_rules(&mut out, "KUBE-NODEPORTS", &self.node_ports);
         for (chain, rules) in &self.chains {
-            list(&mut out, chain, rules);
+            append_rules(&mut out, chain, rules);
         }
         for to in self.node_port_destinations(localhost) {
             let _ = writeln!(
@@ -256,20 +256,20 @@ impl<'a> Text<'a> {
     }
 }
 
-fn table(out: &mut String, name: &str, chains: &[&str]) {
+fn declare_table(out: &mut String, name: &str, chains: &[&str]) {
     let _ = writeln!(out, "*{name}");
     for chain in chains {
         let _ = writeln!(out, ":{chain} - [0:0]");
     }
 }
 
-fn list(out: &mut String, chain: &str, rules: &[String]) {
+fn append_rules(out: &mut String, chain: &str, rules: &[String]) {
     for rule in rules {
         let _ = writeln!(out, "-A {chain} {rule}");
     }
 }
 
-fn host(ip: IpAddr) -> String {
+fn host_cidr(ip: IpAddr) -> String {
     IpNet::from(ip).to_string()
 }
 
@@ -304,51 +304,51 @@ impl Port<'_> {
         format!("-m comment --comment \"{}{}{what}\"", self.name(), if what.is_empty() { "" } else { " " })
     }
 
-    fn to_port(&self, number: u16) -> String {
+    fn match_port(&self, number: u16) -> String {
         let protocol = self.info.protocol;
         format!("-m {protocol} -p {protocol} --dport {number}")
     }
 
-    fn to(&self, ip: IpAddr) -> String {
+    fn match_address(&self, ip: IpAddr) -> String {
         let protocol = self.info.protocol;
-        format!("-m {protocol} -p {protocol} -d {} --dport {}", host(ip), self.info.port)
+        format!("-m {protocol} -p {protocol} -d {} --dport {}", host_cidr(ip), self.info.port)
     }
 
     /// The addresses of this family at which no other Service has precedence.
-    fn owned(&self, ips: &[IpAddr]) -> Vec<IpAddr> {
+    fn owned_addresses(&self, ips: &[IpAddr]) -> Vec<IpAddr> {
         let owns = |ip: &IpAddr| {
             self.owners.owns(self.key, Key::AddressAndPort(*ip, self.info.protocol, self.info.port))
         };
         ips.iter().copied().filter(owns).filter(|ip| Family::of(*ip) == Family::of(self.cluster_ip)).collect()
     }
 
-    fn write(&self, text: &mut Text<'_>) {
+    fn write(&self, text: &mut RuleCollector<'_>) {
         let (svc, svl) = (self.chain("SVC"), self.chain("SVL"));
         for (chain, places) in [(&svc, &self.choice.cluster), (&svl, &self.choice.local)] {
-            self.spread(text, chain, places);
+            self.write_endpoint_selection(text, chain, places);
         }
         let local_only = self.service.internal_local;
-        let inside = match (local_only, self.choice.local.is_empty()) {
+        let cluster_ip_chain = match (local_only, self.choice.local.is_empty()) {
             (true, true) => None,
             (true, false) => Some(svl.clone()),
             (false, _) => self.choice.any.then(|| svc.clone()),
         };
         let what = if self.choice.any { "has no local endpoints" } else { "has no endpoints" };
         let verdict = if self.choice.any { "DROP" } else { "REJECT" };
-        match &inside {
+        match &cluster_ip_chain {
             Some(chain) => {
                 let comment = self.comment("cluster IP");
-                text.services.push(format!("{comment} {} -j {chain}", self.to(self.cluster_ip)));
+                text.services.push(format!("{comment} {} -j {chain}", self.match_address(self.cluster_ip)));
                 self.masquerade(text, chain);
             }
             None => text.blocked_services.push(format!(
                 "{} {} -j {verdict}",
                 self.comment(what),
-                self.to(self.cluster_ip)
+                self.match_address(self.cluster_ip)
             )),
         }
         if from_outside(self.service, self.info) {
-            self.outside(text, &svc, &svl, (what, verdict));
+            self.write_external_rules(text, &svc, &svl, (what, verdict));
         }
         if let Some(port) = self.service.health_port {
             let comment = self.comment("health check node port");
@@ -356,7 +356,7 @@ impl Port<'_> {
         }
     }
 
-    fn masquerade(&self, text: &mut Text<'_>, chain: &str) {
+    fn masquerade(&self, text: &mut RuleCollector<'_>, chain: &str) {
         let all = text.known.settings.masquerade_all;
         let from =
             if all { Some(String::new()) } else { text.non_pod_match().map(|from| format!("{from} ")) };
@@ -364,13 +364,13 @@ impl Port<'_> {
             let rule = format!(
                 "{} {} {from}-j KUBE-MARK-MASQ",
                 self.comment("cluster IP"),
-                self.to(self.cluster_ip)
+                self.match_address(self.cluster_ip)
             );
             text.chains.entry(chain.to_owned()).or_default().insert(0, rule);
         }
     }
 
-    fn spread(&self, text: &mut Text<'_>, chain: &str, places: &[Place]) {
+    fn write_endpoint_selection(&self, text: &mut RuleCollector<'_>, chain: &str, places: &[Place]) {
         let seconds = self.service.affinity;
         for place in places.iter().filter(|_| seconds.is_some()) {
             let (to, seconds) = (self.endpoint_chain(*place), seconds.unwrap_or_default());
@@ -385,12 +385,12 @@ impl Port<'_> {
         scheduler.rotate(&mut places, text.known.cluster.salt(self.key));
         for (i, place) in places.iter().enumerate() {
             let (to, comment) = (self.endpoint_chain(*place), self.comment(&format!("-> {place}")));
-            let left = u32::try_from(places.len() - i).unwrap_or(u32::MAX);
+            let remaining = u32::try_from(places.len() - i).unwrap_or(u32::MAX);
             let chance = match scheduler {
-                _ if left == 1 => String::new(),
-                Scheduler::RoundRobin => format!("-m statistic --mode nth --every {left} --packet 0 "),
+                _ if remaining == 1 => String::new(),
+                Scheduler::RoundRobin => format!("-m statistic --mode nth --every {remaining} --packet 0 "),
                 Scheduler::Random | Scheduler::SourceHash => {
-                    format!("-m statistic --mode random --probability {:.10} ", 1.0 / f64::from(left))
+                    format!("-m statistic --mode random --probability {:.10} ", 1.0 / f64::from(remaining))
                 }
             };
             text.add(chain, format!("{comment} {chance}-j {to}"));
@@ -398,13 +398,13 @@ impl Port<'_> {
         }
     }
 
-    fn endpoint(&self, text: &mut Text<'_>, place: Place) {
+    fn endpoint(&self, text: &mut RuleCollector<'_>, place: Place) {
         let chain = self.endpoint_chain(place);
         if text.chains.contains_key(&chain) {
             return;
         }
         let comment = self.comment("");
-        text.add(&chain, format!("{comment} -s {} -j KUBE-MARK-MASQ", host(place.ip)));
+        text.add(&chain, format!("{comment} -s {} -j KUBE-MARK-MASQ", host_cidr(place.ip)));
         let recent = if self.service.affinity.is_some() {
             format!("-m recent --name {chain} --set ")
         } else {
@@ -417,61 +417,76 @@ impl Port<'_> {
         );
     }
 
-    fn outside(&self, text: &mut Text<'_>, svc: &str, svl: &str, (what, verdict): (&str, &str)) {
+    fn write_external_rules(
+        &self,
+        text: &mut RuleCollector<'_>,
+        svc: &str,
+        svl: &str,
+        (what, verdict): (&str, &str),
+    ) {
         let ext = self.chain("EXT");
         let local = self.service.external_local;
         let is_blocked = !self.choice.any || (local && self.choice.local.is_empty());
-        let (external, vips) = (self.owned(&self.service.external_ips), self.owned(&self.service.vips));
+        let (external, vips) =
+            (self.owned_addresses(&self.service.external_ips), self.owned_addresses(&self.service.vips));
         if self.choice.any {
             self.external_chain(text, &ext, svc, svl);
             for ip in &external {
-                text.services.push(format!("{} {} -j {ext}", self.comment("external IP"), self.to(*ip)));
+                text.services.push(format!(
+                    "{} {} -j {ext}",
+                    self.comment("external IP"),
+                    self.match_address(*ip)
+                ));
             }
-            let guarded = self.firewall(text, &vips, &ext);
+            let load_balancer_target = self.firewall(text, &vips, &ext);
             for ip in &vips {
                 let comment = self.comment("loadbalancer IP");
-                text.services.push(format!("{comment} {} -j {guarded}", self.to(*ip)));
+                text.services
+                    .push(format!("{comment} {} -j {load_balancer_target}", self.match_address(*ip)));
             }
             if let Some(port) = self.info.node_port {
-                text.node_ports.push(format!("{} {} -j {ext}", self.comment(""), self.to_port(port)));
+                text.node_ports.push(format!("{} {} -j {ext}", self.comment(""), self.match_port(port)));
             }
         }
         if is_blocked {
             for ip in external.iter().chain(&vips) {
-                let rule = format!("{} {} -j {verdict}", self.comment(what), self.to(*ip));
+                let rule = format!("{} {} -j {verdict}", self.comment(what), self.match_address(*ip));
                 text.blocked_external.push(rule);
             }
             if let Some(port) = self.info.node_port {
                 for address in text.unserved_node_port_destinations() {
                     let rule =
-                        format!("{} {address} {} -j {verdict}", self.comment(what), self.to_port(port));
+                        format!("{} {address} {} -j {verdict}", self.comment(what), self.match_port(port));
                     text.blocked_external.push(rule);
                 }
             }
         }
     }
 
-    fn external_chain(&self, text: &mut Text<'_>, ext: &str, svc: &str, svl: &str) {
-        let about =
+    fn external_chain(&self, text: &mut RuleCollector<'_>, ext: &str, svc: &str, svl: &str) {
+        let external_comment =
             |what: &str| format!("-m comment --comment \"{what} for {} external destinations\"", self.name());
         if !self.service.external_local {
-            text.add(ext, format!("{} -j KUBE-MARK-MASQ", about("masquerade traffic")));
+            text.add(ext, format!("{} -j KUBE-MARK-MASQ", external_comment("masquerade traffic")));
             text.add(ext, format!("-j {svc}"));
             return;
         }
         for pods in text.pod_matches() {
-            text.add(ext, format!("{} {pods} -j {svc}", about("pod traffic")));
+            text.add(ext, format!("{} {pods} -j {svc}", external_comment("pod traffic")));
         }
         let from_node = "-m addrtype --src-type LOCAL";
-        text.add(ext, format!("{} {from_node} -j KUBE-MARK-MASQ", about("masquerade LOCAL traffic")));
-        text.add(ext, format!("{} {from_node} -j {svc}", about("route LOCAL traffic")));
+        text.add(
+            ext,
+            format!("{} {from_node} -j KUBE-MARK-MASQ", external_comment("masquerade LOCAL traffic")),
+        );
+        text.add(ext, format!("{} {from_node} -j {svc}", external_comment("route LOCAL traffic")));
         if !self.choice.local.is_empty() {
             text.add(ext, format!("-j {svl}"));
         }
     }
 
     /// Adds the rules for `loadBalancerSourceRanges`, if any, and returns the chain to which traffic to a load balancer address jumps.
-    fn firewall(&self, text: &mut Text<'_>, vips: &[IpAddr], ext: &str) -> String {
+    fn firewall(&self, text: &mut RuleCollector<'_>, vips: &[IpAddr], ext: &str) -> String {
         let family = Family::of(self.cluster_ip);
         let nets: Vec<_> =
             self.service.source_ranges.iter().filter(|net| Family::of(net.addr()) == family).collect();
@@ -486,13 +501,13 @@ impl Port<'_> {
             allows_node |= text.known.node.info.primary(family).is_some_and(|ip| net.contains(&ip));
         }
         for ip in vips.iter().filter(|_| allows_node) {
-            text.add(&chain, format!("{comment} -s {} -j {ext}", host(*ip)));
+            text.add(&chain, format!("{comment} -s {} -j {ext}", host_cidr(*ip)));
         }
         let dropped = format!("other traffic to {} will be dropped by KUBE-PROXY-FIREWALL", self.name());
         text.add(&chain, format!("-m comment --comment \"{dropped}\""));
         for ip in vips {
             let comment = self.comment(&format!("traffic not accepted by {chain}"));
-            text.firewall.push(format!("{comment} {} -j DROP", self.to(*ip)));
+            text.firewall.push(format!("{comment} {} -j DROP", self.match_address(*ip)));
         }
         chain
     }

@@ -47,12 +47,12 @@ pub(crate) fn is_proxy_chain(chain: &str) -> bool {
         "PROXY-FIREWALL",
         "PROXY-CANARY",
     ];
-    const OF_IPVS: [&str; 5] =
+    const IPVS_CHAINS: [&str; 5] =
         ["NODE-PORT", "LOAD-BALANCER", "SOURCE-RANGES-FIREWALL", "IPVS-FILTER", "IPVS-OUT-FILTER"];
     const PER_SERVICE: [&str; 6] = ["SVC-", "SVL-", "SEP-", "EXT-", "FW-", "XLB-"];
     chain.strip_prefix("KUBE-").is_some_and(|name| {
         SHARED.contains(&name)
-            || OF_IPVS.contains(&name)
+            || IPVS_CHAINS.contains(&name)
             || PER_SERVICE.iter().any(|prefix| name.starts_with(prefix))
     })
 }

@@ -24,7 +24,7 @@ use crate::{
     sync::{Known, Report},
 };
 
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The state of one family's tables.
 #[derive(Debug)]
@@ -66,8 +66,8 @@ impl Tables {
                 }
             }
         }
-        self.spare_new_canary(&mut saved);
-        let damaged = diff::recognize(&mut saved, &self.written);
+        self.exclude_new_canary(&mut saved);
+        let damaged = diff::normalize_intact_chains(&mut saved, &self.written);
         for chain in ["KUBE-SERVICES", "KUBE-NODEPORTS"] {
             let [found, written] = [&saved, &self.written].map(|rules| rules.get("nat")?.get(chain));
             let rules = found.filter(|_| found != written).into_iter().flatten();
@@ -80,7 +80,7 @@ impl Tables {
     ///
     /// The canary is a chain that kube-proxy creates when it starts. With legacy iptables it is the only sign of a returning kube-proxy,
     /// and it may have appeared after the hand-over code last checked for it.
-    fn spare_new_canary(&mut self, saved: &mut Ruleset) {
+    fn exclude_new_canary(&mut self, saved: &mut Ruleset) {
         let Some(nat) = saved.get_mut("nat") else { return };
         let has_canary = nat.contains_key(CANARY) || nat.contains_key(IPVS_CANARY);
         let was_seen = std::mem::replace(&mut self.has_seen_canary, has_canary);
@@ -91,7 +91,7 @@ impl Tables {
     }
 
     /// Omits the jumps from built-in chains in the tables that cannot be listed, because the jumps may already exist there.
-    fn omit_unseen_jumps(&self, desired: &mut Ruleset) {
+    fn omit_jumps_in_unreadable_tables(&self, desired: &mut Ruleset) {
         for (_, chains) in
             desired.iter_mut().filter(|(table, _)| self.unreadable.contains_key(table.as_str()))
         {
@@ -162,7 +162,7 @@ impl IptablesSyncer {
         for tables in &self.families {
             let rules = parse(&render(known, tables.family, self.variant, &services));
             let tool = Tool::system(tables.family).for_proxy(known.cluster.proxy_name());
-            tool.test(&diff::script(&Ruleset::new(), &rules)).await.map_err(failure)?;
+            tool.test(&diff::script(&Ruleset::new(), &rules)).await.map_err(update_error)?;
         }
         Ok(())
     }
@@ -215,12 +215,12 @@ impl IptablesSyncer {
         self.failed.clear();
         for index in 0..self.families.len() {
             if let Err(error) = self.sync_family(index, known, &mut report).await {
-                report.stopped = Some(failure(error));
+                report.stopped = Some(update_error(error));
                 self.failed.push(self.families[index].family);
             }
         }
         let failed = report.stopped.is_some();
-        (self.pending, self.reread, self.retry_at) = (failed, failed, failed.then_some(now + RETRY));
+        (self.pending, self.reread, self.retry_at) = (failed, failed, failed.then_some(now + RETRY_INTERVAL));
         report
     }
 
@@ -241,7 +241,7 @@ impl IptablesSyncer {
                 (saved, damaged) = (Some(rules), changed);
             }
             let mut desired = parse(&render(known, tables.family, variant, &self.rejected));
-            tables.omit_unseen_jumps(&mut desired);
+            tables.omit_jumps_in_unreadable_tables(&mut desired);
             let script = diff::script(saved.as_ref().unwrap_or(&tables.written), &desired);
             if !script.is_empty() {
                 if let Err(error) = tool.restore(&script).await {
@@ -249,9 +249,9 @@ impl IptablesSyncer {
                     tables.written.remove("filter");
                     // The first failure may only mean that another program removed a chain.
                     if std::mem::replace(&mut reread, true) {
-                        match culprit(&script, &error.to_string()) {
+                        match rejected_service(&script, &error.to_string()) {
                             Some(key) if self.rejected.insert(key.clone()) => {
-                                report.refused.push((key, failure(error)));
+                                report.refused.push((key, update_error(error)));
                             }
                             _ => return Err(error),
                         }
@@ -273,12 +273,12 @@ impl IptablesSyncer {
     }
 }
 
-fn failure(source: io::Error) -> RunError {
+fn update_error(source: io::Error) -> RunError {
     RunError::Refused { step: "update iptables".to_owned(), source }
 }
 
 /// Finds the line of `script` that an error of `iptables-restore` points to, and returns the Service that the line's comment names.
-fn culprit(script: &str, error: &str) -> Option<ServiceKey> {
+fn rejected_service(script: &str, error: &str) -> Option<ServiceKey> {
     let (_, rest) = error.split_once(" line")?;
     let number: usize = rest.split([' ', ':']).find(|word| !word.is_empty())?.parse().ok()?;
     let comment = script.lines().nth(number.checked_sub(1)?)?.split('"').nth(1)?;
@@ -295,10 +295,10 @@ mod tests {
     #[case("Couldn't load match `recent' Error occurred at line: 2 Try", true)]
     #[case("iptables-restore: line 3 failed", false)]
     #[case("Another app is currently holding the xtables lock", false)]
-    fn a_rejected_line_names_its_service(#[case] error: &str, #[case] found: bool) {
+    fn rejected_service_is_found_from_the_line_number_in_the_error(#[case] error: &str, #[case] found: bool) {
         let script =
             "*nat\n-A KUBE-SVC-A -m comment --comment \"shop/web:http -> 10.0.0.1:80\" -m recent\nCOMMIT\n";
-        assert_eq!(culprit(script, error), found.then(|| ServiceKey::new("shop", "web")));
+        assert_eq!(rejected_service(script, error), found.then(|| ServiceKey::new("shop", "web")));
     }
 
     #[test]
@@ -312,7 +312,7 @@ mod tests {
         };
         for is_deleted in [false, true] {
             let mut saved = parse("*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-PROXY-CANARY - [0:0]\nCOMMIT\n");
-            tables.spare_new_canary(&mut saved);
+            tables.exclude_new_canary(&mut saved);
             assert_eq!(diff::script(&saved, &tables.written).contains(CANARY), is_deleted);
         }
     }

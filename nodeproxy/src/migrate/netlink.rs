@@ -60,8 +60,8 @@ const READ_ATTEMPTS: usize = 5;
 pub(super) fn remove(family: Family, takeover: bool) -> Result<usize, SocketError> {
     let mut socket = Socket::netfilter()?;
     let header = of_family(family_number(family));
-    let mut edge = Nfgenmsg::new();
-    edge.set_res_id(NFNL_SUBSYS_NFTABLES);
+    let mut batch_header = Nfgenmsg::new();
+    batch_header.set_res_id(NFNL_SUBSYS_NFTABLES);
     let mut deleted = 0;
     for (table, inventory) in TABLES.into_iter().zip(read(&mut socket, &header)?) {
         let removal = inventory.removal(takeover);
@@ -72,7 +72,7 @@ pub(super) fn remove(family: Family, takeover: bool) -> Result<usize, SocketErro
                 .collect();
         for batch in steps.chunks(BATCH) {
             let mut buffer = Vec::new();
-            message(&mut buffer, NFNL_MSG_BATCH_BEGIN, 0, 0, &edge, |_| {});
+            message(&mut buffer, NFNL_MSG_BATCH_BEGIN, 0, 0, &batch_header, |_| {});
             for (sequence, &(kind, chain, handle)) in (1..).zip(batch) {
                 message(&mut buffer, kind.number(), 0, sequence, &header, |body| {
                     if kind == Kind::DeleteChain {
@@ -86,7 +86,7 @@ pub(super) fn remove(family: Family, takeover: bool) -> Result<usize, SocketErro
                     }
                 });
             }
-            message(&mut buffer, NFNL_MSG_BATCH_END, 0, 0, &edge, |_| {});
+            message(&mut buffer, NFNL_MSG_BATCH_END, 0, 0, &batch_header, |_| {});
             socket.transact(&buffer)?;
         }
         deleted += removal.delete.len();
@@ -173,7 +173,7 @@ pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
             }
         })?;
         for (table, chain, drops_by_policy) in chains {
-            let decisions = read_rules(&mut socket, &header, &table, &chain, drops_translated)?;
+            let decisions = read_rules(&mut socket, &header, &table, &chain, rule_drops_dnat_traffic)?;
             if decisions.first().copied().unwrap_or(drops_by_policy) {
                 found.push(format!("{family} {table} {chain}"));
             }
@@ -183,7 +183,7 @@ pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
 }
 
 /// True for a rule that drops every packet, false for `ct status dnat accept`, and `None` for any other rule.
-fn drops_translated(body: &[u8]) -> Option<bool> {
+fn rule_drops_dnat_traffic(body: &[u8]) -> Option<bool> {
     let expressions = find_attr(body.get(Nfgenmsg::len()..)?, NFTA_RULE_EXPRESSIONS)?;
     let names = items(expressions).filter_map(|expression| text(expression, NFTA_EXPR_NAME));
     let names: Vec<&str> = names.filter(|name| !matches!(*name, "counter" | "log")).collect();
@@ -191,7 +191,7 @@ fn drops_translated(body: &[u8]) -> Option<bool> {
         let mask = find_attr(find_attr(expression, NFTA_EXPR_DATA)?, NFTA_BITWISE_MASK)?;
         Some(fixed(mask, NFTA_DATA_VALUE)? == IPS_DST_NAT.to_ne_bytes())
     };
-    match (names.as_slice(), jump("", body)?.target.as_str()) {
+    match (names.as_slice(), parse_jump("", body)?.target.as_str()) {
         ([_], "DROP" | "REJECT") => Some(true),
         (["ct", "bitwise", "cmp", _], "ACCEPT") => {
             items(expressions).any(|expression| masks_dnat(expression) == Some(true)).then_some(false)
@@ -227,7 +227,7 @@ fn read_jumps(
     table: &str,
     chain: &str,
 ) -> Result<Vec<Jump<u64>>, SocketError> {
-    read_rules(socket, header, table, chain, |body| jump(chain, body))
+    read_rules(socket, header, table, chain, |body| parse_jump(chain, body))
 }
 
 fn read_rules<T>(
@@ -259,14 +259,14 @@ pub(super) fn node_port_destinations(family: Family) -> Result<Vec<Destination>,
         select_rules(body, "nat", "KUBE-SERVICES", None);
     });
     Socket::netfilter()?.request(&request, |_, body| {
-        if jump("", body).is_some_and(|jump| jump.target == "KUBE-NODEPORTS") {
-            found.extend(destination(body));
+        if parse_jump("", body).is_some_and(|jump| jump.target == "KUBE-NODEPORTS") {
+            found.extend(parse_destination(body));
         }
     })?;
     Ok(found)
 }
 
-fn destination(body: &[u8]) -> Option<Destination> {
+fn parse_destination(body: &[u8]) -> Option<Destination> {
     let expressions = find_attr(body.get(Nfgenmsg::len()..)?, NFTA_RULE_EXPRESSIONS)?;
     let (mut compared, mut any_local) = (None, false);
     for expression in items(expressions) {
@@ -284,7 +284,7 @@ fn destination(body: &[u8]) -> Option<Destination> {
     from_bytes(compared?).map(Destination::Address)
 }
 
-fn jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
+fn parse_jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
     let attrs = body.get(Nfgenmsg::len()..)?;
     let id = u64::from_be_bytes(fixed(attrs, NFTA_RULE_HANDLE)?);
     let expressions = find_attr(attrs, NFTA_RULE_EXPRESSIONS)?;

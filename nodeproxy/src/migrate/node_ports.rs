@@ -18,14 +18,14 @@ pub(crate) async fn closed_addresses(
     localhost: bool,
 ) -> Option<String> {
     let interfaces = addresses::of_interfaces().unwrap_or_default();
-    let of_ipvs = ipvs::usage().unwrap_or_default().node_port_ips;
+    let ipvs_node_port_ips = ipvs::usage().unwrap_or_default().node_port_ips;
     let mut lost = Vec::new();
     for &family in families {
-        let mut before = netlink::node_port_destinations(family).unwrap_or_default();
-        before.extend(of_ipvs.iter().copied().map(Destination::Address));
+        let mut previous_destinations = netlink::node_port_destinations(family).unwrap_or_default();
+        previous_destinations.extend(ipvs_node_port_ips.iter().copied().map(Destination::Address));
         if let Ok(Some(nat)) = read_legacy(family, "nat").await {
             let jumps = nat.rules_of("KUBE-SERVICES").filter(|jump| jump.target == "KUBE-NODEPORTS");
-            before.extend(jumps.filter_map(|jump| destination(&jump.id)));
+            previous_destinations.extend(jumps.filter_map(|jump| parse_destination(&jump.id)));
         }
         let served_ips = known.node.node_port_ips(known.settings, family);
         let kept = |ip: &IpAddr| {
@@ -33,13 +33,15 @@ pub(crate) async fn closed_addresses(
         };
         let local = interfaces.iter().filter(|ip| Family::of(**ip) == family);
         lost.extend(
-            local.filter(|ip| before.iter().any(|to| to.covers(**ip)) && !kept(ip)).map(IpAddr::to_string),
+            local
+                .filter(|ip| previous_destinations.iter().any(|to| to.covers(**ip)) && !kept(ip))
+                .map(IpAddr::to_string),
         );
     }
     (!lost.is_empty()).then(|| lost.join(", "))
 }
 
-fn destination(rule: &str) -> Option<Destination> {
+fn parse_destination(rule: &str) -> Option<Destination> {
     if rule.contains("--dst-type LOCAL") {
         return Some(Destination::AnyLocal { loopback: !rule.starts_with("! -d ") });
     }

@@ -95,12 +95,14 @@ impl<Id> Inventory<Id> {
     /// A NAT rule that acts on packets before kube-proxy does.
     pub(super) fn rule_before_services(&self, chain: &str) -> Option<&Jump<Id>> {
         let position = self.rules_of(chain).position(|jump| jump.target == "KUBE-SERVICES")?;
-        self.rules_of(chain).take(position).find(|jump| jump.target == "RETURN" || self.diverts(&jump.target))
+        self.rules_of(chain)
+            .take(position)
+            .find(|jump| jump.target == "RETURN" || self.affects_routing(&jump.target))
     }
 
-    fn diverts(&self, target: &str) -> bool {
+    fn affects_routing(&self, target: &str) -> bool {
         matches!(target, "ACCEPT" | "DNAT" | "REDIRECT" | "MARK")
-            || self.rules_of(target).any(|jump| self.diverts(&jump.target))
+            || self.rules_of(target).any(|jump| self.affects_routing(&jump.target))
     }
 
     /// Plans the removal of kube-proxy's chains.
@@ -158,7 +160,7 @@ mod tests {
     #[case::comment("-A FORWARD -m comment --comment \"all the rest\" -j DROP", true)]
     #[case::ban("-A FORWARD -s 192.0.2.2/32 -m comment --comment ban -j DROP", false)]
     #[case::one_interface("-A FORWARD -i cali+ -j pods\n-A pods -j DROP", false)]
-    fn a_firewall_is_recognized(#[case] rules: &str, #[case] drops: bool) {
+    fn drops_detects_a_chain_that_drops_packets_by_default(#[case] rules: &str, #[case] drops: bool) {
         let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
         assert_eq!(filter.drops("FORWARD"), drops);
     }

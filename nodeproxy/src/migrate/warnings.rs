@@ -37,21 +37,21 @@ impl Replacement<'_> {
     pub(crate) async fn warnings(self) -> Vec<String> {
         let mut warnings = self.about_firewalls().await;
         if has_ipvs_interface() {
-            warnings.extend(self.about_ipvs());
+            warnings.extend(self.ipvs_warnings());
         }
         for &family in self.families.iter().filter(|_| self.backend == Backend::Nftables) {
             if netlink::has_chain(family, "nat", KUBE_MARK_MASQ) {
                 let nat = netlink::read_nat(family).unwrap_or_default();
-                warnings.extend(about_nat(Tool::system(family), &nat));
+                warnings.extend(nat_warnings(Tool::system(family), &nat));
             }
             if let Ok(Some(nat)) = read_legacy(family, "nat").await {
-                warnings.extend(about_nat(Tool::legacy(family), &nat));
+                warnings.extend(nat_warnings(Tool::legacy(family), &nat));
             }
         }
         warnings
     }
 
-    fn about_ipvs(self) -> Vec<String> {
+    fn ipvs_warnings(self) -> Vec<String> {
         let usage = ipvs::usage().unwrap_or_default();
         let checks = [
             (
@@ -103,13 +103,13 @@ impl Replacement<'_> {
             .map(|(_, text)| text.to_owned())
             .chain(firewalls)
             .chain(excluded)
-            .chain(self.about_traffic_policies())
+            .chain(self.traffic_policy_warnings())
             .collect()
     }
 
     /// Warns about `Local` traffic policies. On a node without an endpoint, IPVS ignores both the internal and the external policy. This
     /// proxy ignores them only in its mode `ipvs`.
-    fn about_traffic_policies(self) -> impl Iterator<Item = String> {
+    fn traffic_policy_warnings(self) -> impl Iterator<Item = String> {
         let enforces_policies = self.known.cluster.mode() != Mode::Ipvs;
         let first = |applies: fn(&ServiceInfo) -> bool| {
             let affected =
@@ -139,12 +139,12 @@ impl Replacement<'_> {
         for &family in self.families.iter().filter(|family| self.known.cluster.has_services(**family)) {
             let (tool, legacy) = (Tool::system(family).name(), Tool::legacy(family).name());
             let read = |chain| netlink::read_filter_chain(family, chain).unwrap_or_default();
-            warnings.extend(self.about_forwarding(tool, &read("FORWARD")));
-            warnings.extend(self.about_health_checks(tool, &read("INPUT")));
+            warnings.extend(self.forwarding_warning(tool, &read("FORWARD")));
+            warnings.extend(self.health_check_warning(tool, &read("INPUT")));
             match read_legacy(family, "filter").await.map(Option::unwrap_or_default) {
                 Ok(filter) => {
-                    warnings.extend(self.about_forwarding(legacy, &filter));
-                    warnings.extend(self.about_health_checks(legacy, &filter));
+                    warnings.extend(self.forwarding_warning(legacy, &filter));
+                    warnings.extend(self.health_check_warning(legacy, &filter));
                 }
                 Err(error) => warnings.push(format!(
                     "cannot check the firewall in legacy iptables ({error}), and kube-proxy's rules there last only until a reboot; \
@@ -156,7 +156,7 @@ impl Replacement<'_> {
         warnings
     }
 
-    fn about_forwarding<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
+    fn forwarding_warning<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
         let consequence = if has_ipvs_interface() {
             "IPVS bypasses it and this proxy cannot, so Services can fail after the takeover"
         } else if self.writes_forward_chain || self.backend == Backend::Iptables {
@@ -170,7 +170,7 @@ impl Replacement<'_> {
         ))
     }
 
-    fn about_health_checks<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
+    fn health_check_warning<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
         let services = self.known.cluster.services();
         let (key, port) = services.filter_map(|(key, service)| Some((key, service.health_port?))).min()?;
         (self.backend == Backend::Nftables && filter.drops("INPUT")).then_some(format!(
@@ -180,7 +180,7 @@ impl Replacement<'_> {
     }
 }
 
-fn about_nat<Id>(tool: Tool, nat: &Inventory<Id>) -> Vec<String> {
+fn nat_warnings<Id>(tool: Tool, nat: &Inventory<Id>) -> Vec<String> {
     let (tool, mut warnings) = (tool.name(), Vec::new());
     if let Some(Jump { chain, .. }) = nat.foreign_jumps().find(|jump| jump.target == KUBE_MARK_MASQ) {
         warnings.push(format!(

@@ -74,24 +74,25 @@ impl FakeKernel {
             }
             Op::FlushChain(name) => self.chain(name)?.rules.clear(),
             Op::DeleteChain(name) => {
-                let led_to = self.rules().any(|rule| rule.statements.iter().any(|of| leads_to(of, name)))
-                    || self
-                        .elements
-                        .values()
-                        .any(|element| element.verdict == Some(Verdict::Goto(name.clone())));
-                if led_to || !self.chain(name)?.rules.is_empty() {
+                let is_referenced =
+                    self.rules().any(|rule| rule.statements.iter().any(|of| refers_to_chain(of, name)))
+                        || self
+                            .elements
+                            .values()
+                            .any(|element| element.verdict == Some(Verdict::Goto(name.clone())));
+                if is_referenced || !self.chain(name)?.rules.is_empty() {
                     return Err(FakeError::Busy(name.to_string()));
                 }
                 self.chains.remove(name);
             }
             Op::AddRule { chain, rule } => {
                 for statement in &rule.statements {
-                    self.resolves(statement)?;
+                    self.check_references(statement)?;
                 }
                 self.chain(chain)?.rules.push(rule.clone());
             }
             Op::AddElement(element) => {
-                self.element_resolves(element)?;
+                self.check_element_references(element)?;
                 let slot = (element.container, element.key);
                 if self
                     .elements
@@ -117,7 +118,7 @@ impl FakeKernel {
         self.chains.get_mut(name).ok_or_else(|| FakeError::Missing(name.to_string()))
     }
 
-    fn element_resolves(&self, element: &Element) -> Result<(), FakeError> {
+    fn check_element_references(&self, element: &Element) -> Result<(), FakeError> {
         if !self.containers.contains(&element.container) {
             return Err(FakeError::Missing(element.container.name().to_owned()));
         }
@@ -129,7 +130,7 @@ impl FakeKernel {
         }
     }
 
-    fn resolves(&self, statement: &Statement) -> Result<(), FakeError> {
+    fn check_references(&self, statement: &Statement) -> Result<(), FakeError> {
         let chain = |name: &Name| self.chains.contains_key(name);
         let set = |name: &Name| {
             self.sets.contains_key(name)
@@ -157,7 +158,7 @@ fn uses_set(statement: &Statement, name: &Name) -> bool {
     matches!(statement, Statement::AddressInSet { set, .. } | Statement::Remember(set) if set == name)
 }
 
-fn leads_to(statement: &Statement, name: &Name) -> bool {
+fn refers_to_chain(statement: &Statement, name: &Name) -> bool {
     match statement {
         Statement::Jump(to) | Statement::Goto(to) => to == name,
         Statement::GotoOneOf(chains) => chains.contains(name),

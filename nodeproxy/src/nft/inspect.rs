@@ -48,26 +48,26 @@ pub fn service_endpoints_of(
     let mut frontends = Vec::new();
     let infix = format!("-{service}/");
     // Chains are named `KIND-HASH-namespace/name/...`.
-    let is_its_chain =
+    let is_service_chain =
         |name: &str| name.match_indices('-').nth(1).is_some_and(|(at, _)| name[at..].starts_with(&infix));
     for &family in families {
         let mut snapshot = kernel.read(family)?;
-        let chains = snapshot.chains.iter().filter(|(name, _)| is_its_chain(name));
+        let chains = snapshot.chains.iter().filter(|(name, _)| is_service_chain(name));
         let sets: Vec<Name> =
-            chains.flat_map(|(_, chain)| &chain.rules).flat_map(|rule| rule.own.clone()).collect();
+            chains.flat_map(|(_, chain)| &chain.rules).flat_map(|rule| rule.anonymous_sets.clone()).collect();
         for set in sets {
             kernel.read_set(family, &set, &mut snapshot)?;
         }
-        frontends.extend(find(&snapshot, family, service, is_its_chain).into_values());
+        frontends.extend(find_frontends(&snapshot, family, service, is_service_chain).into_values());
     }
     Ok(frontends)
 }
 
-fn find(
+fn find_frontends(
     snapshot: &Snapshot,
     family: Family,
     service: &ServiceKey,
-    is_its_chain: impl Fn(&str) -> bool,
+    is_service_chain: impl Fn(&str) -> bool,
 ) -> BTreeMap<Key, Frontend> {
     let empty = |key| Frontend { family, key, endpoints: BTreeSet::new(), external: None };
     let mut found = BTreeMap::new();
@@ -81,11 +81,11 @@ fn find(
     // A Service's own chains take precedence over the shared maps.
     for ((container, key), element) in &snapshot.elements {
         if matches!(container, Container::ServiceIps | Container::ServiceNodePorts)
-            && let Some(RawVerdict::Goto(chain)) = &element.jump
-            && is_its_chain(chain)
+            && let Some(RawVerdict::Goto(chain)) = &element.map_verdict
+            && is_service_chain(chain)
         {
             let mut frontend = empty(*key);
-            follow(snapshot, chain, false, &mut frontend, &mut BTreeSet::new());
+            collect_endpoints(snapshot, chain, false, &mut frontend, &mut BTreeSet::new());
             found.insert(*key, frontend);
         }
     }
@@ -103,7 +103,7 @@ fn find(
 }
 
 /// Adds the endpoints that `chain` leads to.
-fn follow(
+fn collect_endpoints(
     snapshot: &Snapshot,
     chain: &Name,
     external: bool,
@@ -117,7 +117,7 @@ fn follow(
         let list = if external { frontend.external.get_or_insert_default() } else { &mut frontend.endpoints };
         list.extend(rule.endpoints(snapshot));
         for next in rule.targets(snapshot) {
-            follow(snapshot, next, external || next.starts_with("local-"), frontend, seen);
+            collect_endpoints(snapshot, next, external || next.starts_with("local-"), frontend, seen);
         }
     }
 }

@@ -192,10 +192,10 @@ fn choice<T>(
             json!([{"range": [range.start(), range.end()]}, value(target)])
         }
     });
-    json!({"key": draw(slots.modulus(), family, scheduler), "data": {"set": elements.collect::<Vec<_>>()}})
+    json!({"key": choose_slot(slots.modulus(), family, scheduler), "data": {"set": elements.collect::<Vec<_>>()}})
 }
 
-fn draw(slots: u32, family: Family, scheduler: Scheduler) -> Value {
+fn choose_slot(slots: u32, family: Family, scheduler: Scheduler) -> Value {
     let numgen = |mode| json!({"numgen": {"mode": mode, "mod": slots, "offset": 0}});
     match scheduler {
         Scheduler::Random => numgen("random"),
@@ -244,11 +244,11 @@ fn statement(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
             let elem = address(Side::Source, family);
             json!({"set": {"op": "update", "elem": elem, "set": format!("@{set}")}})
         }
-        decision => decide(decision, family, scheduler),
+        decision => terminal_statement(decision, family, scheduler),
     }
 }
 
-fn decide(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
+fn terminal_statement(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
     match of {
         Statement::ByAddress(map) => {
             let key = json!({"concat": [address(Side::Destination, family), meta("l4proto"), port()]});

@@ -121,7 +121,7 @@ fn term_text(term: &Term, family: Family) -> String {
         Term::FrontendIn(set) => lookup(set, 0),
         Term::SizeIs(list, slots) => lookup(SharedSet::Sizes(list), slots),
         Term::IsClient(id) => lookup(SharedSet::Affinity, id),
-        Term::Draw(list, slots) => {
+        Term::SlotChoice(list, slots) => {
             let map = SharedSet::Endpoints(list);
             let key = fields_text(map.key(), family, &slots.to_string());
             format!("dnat {} addr . port to {key} map @{}", family_word(family), map.name())
@@ -266,7 +266,7 @@ fn scheduled_rule_text(rule: &Rule, family: Family, scheduler: Scheduler) -> Str
 
 fn statement_text(statement: &Statement, family: Family, scheduler: Scheduler) -> String {
     let ip = family_word(family);
-    let draw = |slots: u32| match scheduler {
+    let choose_slot = |slots: u32| match scheduler {
         Scheduler::Random => format!("numgen random mod {slots}"),
         Scheduler::RoundRobin => format!("numgen inc mod {slots}"),
         Scheduler::SourceHash => format!("jhash {ip} saddr mod {slots} seed {SEED:#x}"),
@@ -299,12 +299,12 @@ fn statement_text(statement: &Statement, family: Family, scheduler: Scheduler) -
         Statement::SendToOneOf(places) => {
             let slots = scheduler.endpoint_slots(places);
             let elements = slots_text(&slots, |place| format!("{} . {}", place.ip, place.port));
-            format!("dnat {ip} addr . port to {} map {{ {elements} }}", draw(slots.modulus()))
+            format!("dnat {ip} addr . port to {} map {{ {elements} }}", choose_slot(slots.modulus()))
         }
         Statement::GotoOneOf(chains) => {
             let slots = scheduler.chain_slots(chains);
             let elements = slots_text(&slots, |chain| format!("goto {chain}"));
-            format!("{} vmap {{ {elements} }}", draw(slots.modulus()))
+            format!("{} vmap {{ {elements} }}", choose_slot(slots.modulus()))
         }
         Statement::SendTo(place) => format!("dnat to {place}"),
         Statement::Masquerade => "masquerade fully-random".to_owned(),

@@ -150,15 +150,15 @@ impl RunError {
         match source.raw_os_error() {
             Some(errno::EPERM | errno::EACCES) => Self::NotAllowed(source),
             // The kernel reports a missing module as `ENOENT`, just like a missing chain, so only the step can distinguish them.
-            Some(errno::ENOENT | errno::EOPNOTSUPP) if step.and_then(needs).is_some() => {
-                Self::Lacks { feature: step.and_then(needs).unwrap_or_default(), source }
+            Some(errno::ENOENT | errno::EOPNOTSUPP) if step.and_then(required_feature).is_some() => {
+                Self::Lacks { feature: step.and_then(required_feature).unwrap_or_default(), source }
             }
             // No kernel subsystem handles requests of this kind.
             Some(errno::EINVAL | errno::EOPNOTSUPP) if step.is_none() => {
                 Self::Lacks { feature: "nftables (CONFIG_NF_TABLES, module nf_tables)", source }
             }
             Some(code @ (errno::ENOENT | errno::EEXIST | errno::EBUSY)) => {
-                let needs = step.filter(|_| code == errno::ENOENT).and_then(uses);
+                let needs = step.filter(|_| code == errno::ENOENT).and_then(kernel_option_of_step);
                 Self::Differs { step: text, needs, source }
             }
             _ => Self::Refused { step: text, source },
@@ -189,7 +189,7 @@ impl RunError {
 }
 
 /// Returns the kernel feature that must be missing if this step fails as unsupported.
-fn needs(step: &Step) -> Option<&'static str> {
+fn required_feature(step: &Step) -> Option<&'static str> {
     match step.op()? {
         Op::AddTable => Some("nftables for this family (CONFIG_NF_TABLES_IPV4, CONFIG_NF_TABLES_IPV6)"),
         Op::AddChain(chain) => chain.base.map(|_| "base chains of this kind (CONFIG_NFT_NAT)"),
@@ -199,7 +199,7 @@ fn needs(step: &Step) -> Option<&'static str> {
 
 /// Returns the kernel option that a step uses in addition to tables and chains. The kernel reports the same error for a missing option as
 /// for a missing chain.
-fn uses(step: &Step) -> Option<&'static str> {
+fn kernel_option_of_step(step: &Step) -> Option<&'static str> {
     match step {
         Step::Op(Op::AddRule { rule, .. }) => rule.statements.iter().find_map(kernel_option),
         Step::AddScheduledRule { .. } => Some("CONFIG_NFT_NAT, CONFIG_NFT_NUMGEN or CONFIG_NFT_HASH"),

@@ -63,7 +63,7 @@ pub struct Tracer<'a> {
     /// The machine's own addresses.
     local: BTreeSet<IpAddr>,
     /// The clients in each session affinity set.
-    remembered: BTreeMap<Name, BTreeSet<IpAddr>>,
+    affinity_clients: BTreeMap<Name, BTreeSet<IpAddr>>,
 }
 
 enum Outcome {
@@ -82,7 +82,7 @@ const fn only_if(matches: bool) -> Flow {
     if matches { Flow::Continue(()) } else { Flow::Break(None) }
 }
 
-struct Walk {
+struct PacketState {
     packet: Packet,
     mark: u32,
     rewritten: bool,
@@ -101,36 +101,36 @@ impl<'a> Tracer<'a> {
             chains: table.chains().map(|chain| (&*chain.name, chain)).collect(),
             elements: table.elements().map(|element| ((element.container, element.key), element)).collect(),
             local: local.into_iter().collect(),
-            remembered: BTreeMap::new(),
+            affinity_clients: BTreeMap::new(),
         }
     }
 
     /// Traces a packet. Each random choice takes the alternative with the index `pick`, modulo the number of alternatives.
     pub fn send(&mut self, packet: Packet, pick: usize) -> Landing {
-        let sent_here = packet.interface.is_none();
-        let mut walk = Walk { packet, mark: 0, rewritten: false, masqueraded: false, pick };
-        let first = if sent_here { Hook::Output } else { Hook::Prerouting };
+        let is_locally_generated = packet.interface.is_none();
+        let mut state = PacketState { packet, mark: 0, rewritten: false, masqueraded: false, pick };
+        let first = if is_locally_generated { Hook::Output } else { Hook::Prerouting };
         for hook in [Some(first), None, Some(Hook::Postrouting)] {
             // The next hook of an incoming packet depends on its destination after DNAT.
             let hook = match hook {
                 Some(hook) => hook,
-                None if sent_here => continue,
-                None if self.local.contains(&walk.packet.destination) => Hook::Input,
+                None if is_locally_generated => continue,
+                None if self.local.contains(&state.packet.destination) => Hook::Input,
                 None => Hook::Forward,
             };
-            if let Outcome::Final(landing) = self.hook(hook, &mut walk) {
+            if let Outcome::Final(landing) = self.hook(hook, &mut state) {
                 return landing;
             }
         }
-        if walk.rewritten {
-            let to = Place { ip: walk.packet.destination, port: walk.packet.port };
-            Landing::Sent { to, masqueraded: walk.masqueraded }
+        if state.rewritten {
+            let to = Place { ip: state.packet.destination, port: state.packet.port };
+            Landing::Sent { to, masqueraded: state.masqueraded }
         } else {
             Landing::Unchanged
         }
     }
 
-    fn hook(&mut self, hook: Hook, walk: &mut Walk) -> Outcome {
+    fn hook(&mut self, hook: Hook, state: &mut PacketState) -> Outcome {
         let mut chains: Vec<&'a Chain> = self
             .chains
             .values()
@@ -139,7 +139,7 @@ impl<'a> Tracer<'a> {
             .collect();
         chains.sort_by_key(|chain| chain.base.map(|base| (base.priority, base.kind == BaseKind::Nat)));
         for chain in chains {
-            if let Some(Outcome::Final(landing)) = self.chain(&chain.name, walk) {
+            if let Some(Outcome::Final(landing)) = self.chain(&chain.name, state) {
                 return Outcome::Final(landing);
             }
         }
@@ -147,35 +147,35 @@ impl<'a> Tracer<'a> {
     }
 
     /// Runs a chain. Returns `None` if it reaches no verdict.
-    fn chain(&mut self, name: &str, walk: &mut Walk) -> Option<Outcome> {
+    fn chain(&mut self, name: &str, state: &mut PacketState) -> Option<Outcome> {
         let outcome = if let Some(rules) = self.shared.get(name).cloned() {
             rules
                 .iter()
-                .find_map(|terms| terms.iter().try_for_each(|term| self.term(term, walk)).break_value()?)
+                .find_map(|terms| terms.iter().try_for_each(|term| self.term(term, state)).break_value()?)
         } else {
             let chain = *self.chains.get(name)?;
             chain.rules.iter().find_map(|rule| {
                 rule.statements
                     .iter()
-                    .try_for_each(|statement| self.statement(statement, walk))
+                    .try_for_each(|statement| self.statement(statement, state))
                     .break_value()?
             })
         };
         outcome.filter(|outcome| !matches!(outcome, Outcome::Returns))
     }
 
-    fn statement(&mut self, statement: &Statement, walk: &mut Walk) -> Flow {
-        if let Some(matches) = self.matches(statement, walk) {
+    fn statement(&mut self, statement: &Statement, state: &mut PacketState) -> Flow {
+        if let Some(matches) = self.matches(statement, state) {
             return only_if(matches);
         }
         match statement {
-            Statement::Mark(bits) => walk.mark |= bits,
-            Statement::FlipMark(bits) => walk.mark ^= bits,
+            Statement::Mark(bits) => state.mark |= bits,
+            Statement::FlipMark(bits) => state.mark ^= bits,
             Statement::Remember(set) => {
-                self.remembered.entry(set.clone()).or_default().insert(walk.packet.source);
+                self.affinity_clients.entry(set.clone()).or_default().insert(state.packet.source);
             }
             decision => {
-                if let Some(outcome) = self.decide(decision, walk) {
+                if let Some(outcome) = self.decide(decision, state) {
                     return Flow::Break(Some(outcome));
                 }
             }
@@ -183,31 +183,32 @@ impl<'a> Tracer<'a> {
         Flow::Continue(())
     }
 
-    fn term(&mut self, term: &Term, walk: &mut Walk) -> Flow {
+    fn term(&mut self, term: &Term, state: &mut PacketState) -> Flow {
         match *term {
-            Term::Plain(ref statement) => self.statement(statement, walk),
+            Term::Plain(ref statement) => self.statement(statement, state),
             Term::FrontendIn(set) => only_if(matches!(set, SharedSet::Frontends(kind, policy)
-                if self.route(kind, &walk.packet).is_some_and(|route| route.policy == policy))),
+                if self.route(kind, &state.packet).is_some_and(|route| route.policy == policy))),
             Term::SizeIs(list, slots) => only_if(
-                self.route(list.kind, &walk.packet)
+                self.route(list.kind, &state.packet)
                     .is_some_and(|route| route.sizes().any(|size| size == (list, slots))),
             ),
-            Term::Draw(list, slots) => {
-                let route = self.route(list.kind, &walk.packet);
-                let endpoint = route.and_then(|route| route.list(list.local).get(walk.pick % slots as usize));
-                Flow::Break(endpoint.map(|endpoint| rewrite(walk, *endpoint)))
+            Term::SlotChoice(list, slots) => {
+                let route = self.route(list.kind, &state.packet);
+                let endpoint =
+                    route.and_then(|route| route.list(list.local).get(state.pick % slots as usize));
+                Flow::Break(endpoint.map(|endpoint| rewrite(state, *endpoint)))
             }
-            Term::IsClient(id) => only_if(self.clients.contains(&(walk.packet.source, id))),
+            Term::IsClient(id) => only_if(self.clients.contains(&(state.packet.source, id))),
             Term::RecordClient { id, .. } => {
-                self.clients.insert((walk.packet.source, id));
+                self.clients.insert((state.packet.source, id));
                 Flow::Continue(())
             }
             // A traced packet is never ICMP.
             Term::RedirectPing => only_if(false),
             Term::OneIn(count) => {
                 // Each miss uses up one of the alternatives.
-                let index = walk.pick % count as usize;
-                walk.pick = index.saturating_sub(1);
+                let index = state.pick % count as usize;
+                state.pick = index.saturating_sub(1);
                 only_if(index == 0)
             }
         }
@@ -221,26 +222,27 @@ impl<'a> Tracer<'a> {
     }
 
     /// Evaluates a match. Returns `None` if the statement is not a match.
-    fn matches(&self, statement: &Statement, walk: &Walk) -> Option<bool> {
-        let packet = &walk.packet;
-        let of = |side: Side| match side {
+    fn matches(&self, statement: &Statement, state: &PacketState) -> Option<bool> {
+        let packet = &state.packet;
+        let address_of = |side: Side| match side {
             Side::Source => packet.source,
             Side::Destination => packet.destination,
         };
         Some(match statement {
             Statement::ConnectionIsNew => true,
-            Statement::ConnectionIsRewritten => walk.rewritten,
+            Statement::ConnectionIsRewritten => state.rewritten,
             Statement::ProtocolIs(protocol) => packet.protocol == *protocol,
             Statement::AddressIn { side, negated, nets } => {
-                nets.iter().any(|net| net.contains(&of(*side))) != *negated
+                nets.iter().any(|net| net.contains(&address_of(*side))) != *negated
             }
-            Statement::AddressInSet { side, set } => self.in_set(set, of(*side)),
-            Statement::AddressIsLocal(side) => self.local.contains(&of(*side)),
+            Statement::AddressInSet { side, set } => self.in_set(set, address_of(*side)),
+            Statement::AddressIsLocal(side) => self.local.contains(&address_of(*side)),
             Statement::Interface { negated, name, prefix } => {
-                let by = packet.interface.as_deref().unwrap_or_default();
-                (if *prefix { by.starts_with(name.as_str()) } else { by == name }) != *negated
+                let input_interface = packet.interface.as_deref().unwrap_or_default();
+                (if *prefix { input_interface.starts_with(name.as_str()) } else { input_interface == name })
+                    != *negated
             }
-            Statement::Marked(bits) => walk.mark & bits != 0,
+            Statement::Marked(bits) => state.mark & bits != 0,
             Statement::ConnectionInSet(set) => {
                 packet.source == packet.destination
                     && self
@@ -255,15 +257,15 @@ impl<'a> Tracer<'a> {
         if Container::by_name(set).is_some() {
             return self.element(set, Key::Address(ip)).is_some();
         }
-        self.remembered.get(set).is_some_and(|clients| clients.contains(&ip))
+        self.affinity_clients.get(set).is_some_and(|clients| clients.contains(&ip))
     }
 
     fn element(&self, set: &str, key: Key) -> Option<&'a Element> {
         self.elements.get(&(Container::by_name(set)?, key)).copied()
     }
 
-    fn decide(&mut self, statement: &Statement, walk: &mut Walk) -> Option<Outcome> {
-        let packet = &walk.packet;
+    fn decide(&mut self, statement: &Statement, state: &mut PacketState) -> Option<Outcome> {
+        let packet = &state.packet;
         let key = match statement {
             Statement::ByAddress(_) => Key::AddressAndPort(packet.destination, packet.protocol, packet.port),
             _ => Key::Port(packet.protocol, packet.port),
@@ -272,22 +274,22 @@ impl<'a> Tracer<'a> {
             Statement::ByAddress(map) | Statement::ByPort(map) => {
                 match self.element(map, key).and_then(|element| element.verdict.as_ref())? {
                     Verdict::Drop => Some(Outcome::Final(Landing::Dropped)),
-                    Verdict::Goto(chain) => Some(self.chain(chain, walk).unwrap_or(Outcome::Returns)),
+                    Verdict::Goto(chain) => Some(self.chain(chain, state).unwrap_or(Outcome::Returns)),
                 }
             }
-            Statement::Goto(chain) => Some(self.chain(chain, walk).unwrap_or(Outcome::Returns)),
+            Statement::Goto(chain) => Some(self.chain(chain, state).unwrap_or(Outcome::Returns)),
             Statement::GotoOneOf(chains) => {
-                let chain = chains.get(walk.pick % chains.len().max(1))?;
-                Some(self.chain(chain, walk).unwrap_or(Outcome::Returns))
+                let chain = chains.get(state.pick % chains.len().max(1))?;
+                Some(self.chain(chain, state).unwrap_or(Outcome::Returns))
             }
-            Statement::Jump(chain) => self.chain(chain, walk),
+            Statement::Jump(chain) => self.chain(chain, state),
             Statement::SendToOneOf(places) => {
-                let place = *places.get(walk.pick % places.len().max(1))?;
-                Some(rewrite(walk, place))
+                let place = *places.get(state.pick % places.len().max(1))?;
+                Some(rewrite(state, place))
             }
-            Statement::SendTo(place) => Some(rewrite(walk, *place)),
+            Statement::SendTo(place) => Some(rewrite(state, *place)),
             Statement::Masquerade => {
-                walk.masqueraded = true;
+                state.masqueraded = true;
                 Some(Outcome::Continues)
             }
             Statement::Reject => Some(Outcome::Final(Landing::Rejected)),
@@ -297,9 +299,9 @@ impl<'a> Tracer<'a> {
     }
 }
 
-const fn rewrite(walk: &mut Walk, place: Place) -> Outcome {
-    walk.packet.destination = place.ip;
-    walk.packet.port = place.port;
-    walk.rewritten = true;
+const fn rewrite(state: &mut PacketState, place: Place) -> Outcome {
+    state.packet.destination = place.ip;
+    state.packet.port = place.port;
+    state.rewritten = true;
     Outcome::Continues
 }

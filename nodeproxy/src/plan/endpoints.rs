@@ -78,19 +78,20 @@ pub fn choose(
     port: &PortInfo,
     node: &NodeInfo,
 ) -> Choice {
-    let outside = from_outside(service, port);
+    let is_external = from_outside(service, port);
     // Pods and the node itself bypass `externalTrafficPolicy: Local`, so an external frontend needs all endpoints under either policy.
-    let uses_cluster = !service.internal_local || outside;
-    let uses_local = service.internal_local || (service.external_local && outside);
+    let uses_cluster = !service.internal_local || is_external;
+    let uses_local = service.internal_local || (service.external_local && is_external);
     let mut choice = Choice::default();
     if uses_cluster {
         let topology = Topology::of(endpoints, node);
-        choice.cluster = best(endpoints, |endpoint| topology.takes(endpoint, node), |_| true);
+        choice.cluster =
+            ready_or_terminating(endpoints, |endpoint| topology.allows(endpoint, node), |_| true);
         choice.any = !choice.cluster.is_empty();
     }
     if uses_local {
         choice.any |= endpoints.values().any(|endpoint| endpoint.ready || serves_while_terminating(endpoint));
-        choice.local = best(endpoints, |endpoint| endpoint.local, |endpoint| endpoint.local);
+        choice.local = ready_or_terminating(endpoints, |endpoint| endpoint.local, |endpoint| endpoint.local);
     }
     let local = |place: &&Place| endpoints.get(place).is_some_and(|endpoint| endpoint.local);
     choice.here = choice.cluster.iter().chain(&choice.local).filter(local).copied().collect();
@@ -105,7 +106,7 @@ const fn serves_while_terminating(endpoint: &EndpointInfo) -> bool {
 
 /// Returns the ready endpoints that match `wanted`. If there are none, returns the serving, terminating endpoints that match
 /// `terminating_wanted`.
-fn best(
+fn ready_or_terminating(
     endpoints: &BTreeMap<Place, &EndpointInfo>,
     wanted: impl Fn(&EndpointInfo) -> bool,
     terminating_wanted: impl Fn(&EndpointInfo) -> bool,
@@ -135,17 +136,17 @@ impl Topology {
         if ready().next().is_none() {
             return Self::Anywhere;
         }
-        let named = |near: Self| ready().any(|endpoint| near.takes(endpoint, node));
-        if ready().all(|endpoint| endpoint.node_hint.is_some()) && named(Self::SameNode) {
+        let has_match = |candidate: Self| ready().any(|endpoint| candidate.allows(endpoint, node));
+        if ready().all(|endpoint| endpoint.node_hint.is_some()) && has_match(Self::SameNode) {
             Self::SameNode
-        } else if ready().all(|endpoint| !endpoint.zones.is_empty()) && named(Self::SameZone) {
+        } else if ready().all(|endpoint| !endpoint.zones.is_empty()) && has_match(Self::SameZone) {
             Self::SameZone
         } else {
             Self::Anywhere
         }
     }
 
-    fn takes(self, endpoint: &EndpointInfo, node: &NodeInfo) -> bool {
+    fn allows(self, endpoint: &EndpointInfo, node: &NodeInfo) -> bool {
         match self {
             Self::Anywhere => true,
             Self::SameNode => endpoint.node_hint == Some(true),

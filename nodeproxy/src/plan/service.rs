@@ -30,28 +30,28 @@ pub fn plan_service(
     plan_service_in(RuleLayout::KubeProxy, Mode::Nftables, key, service, slices, &BTreeSet::new(), view).0
 }
 
-/// [`plan_service`] for any layout and mode. `unplaced` are the endpoints without a `nodeName`, which may be on this node.
+/// [`plan_service`] for any layout and mode. `ips_without_node` are the endpoints without a `nodeName`, which may be on this node.
 pub(crate) fn plan_service_in(
     layout: RuleLayout,
     mode: Mode,
     key: &ServiceKey,
     service: &ServiceInfo,
     slices: Option<&Slices>,
-    unplaced: &BTreeSet<IpAddr>,
+    ips_without_node: &BTreeSet<IpAddr>,
     view: View<'_>,
 ) -> (Fragment, SharedPart) {
     let (mut fragment, mut shared) = (Fragment::default(), SharedPart::default());
     let Some(cluster_ip) = service.cluster_ip(view.family) else { return (fragment, shared) };
-    let mut members = BTreeSet::new();
+    let mut set_elements = BTreeSet::new();
     for port in &service.ports {
         let endpoints = of_port(slices, port, view.family);
         let choice = choose(&endpoints, service, port, &view.node.info).in_mode(mode, service);
-        members.insert((Container::ClusterIps, Key::Address(cluster_ip)));
+        set_elements.insert((Container::ClusterIps, Key::Address(cluster_ip)));
         // A connection from an endpoint to itself must be masqueraded, or the replies would bypass the node.
-        let maybe_here = choice.cluster.iter().filter(|place| unplaced.contains(&place.ip));
-        let hairpins: BTreeSet<Place> = maybe_here.chain(&choice.here).copied().collect();
+        let possibly_local = choice.cluster.iter().filter(|place| ips_without_node.contains(&place.ip));
+        let hairpins: BTreeSet<Place> = possibly_local.chain(&choice.here).copied().collect();
         for place in &hairpins {
-            members.insert((
+            set_elements.insert((
                 Container::HairpinConnections,
                 Key::Connection(place.ip, port.protocol, place.port),
             ));
@@ -70,7 +70,7 @@ pub(crate) fn plan_service_in(
         }
         .write(&mut fragment, &mut shared);
     }
-    fragment.elements.extend(members.into_iter().map(|(container, key)| Element {
+    fragment.elements.extend(set_elements.into_iter().map(|(container, key)| Element {
         container,
         key,
         verdict: None,
@@ -167,12 +167,12 @@ impl PortPlan<'_> {
         self.names.get_or_init(|| PortNames::new(self.key, self.port))
     }
 
-    fn at(&self, ip: IpAddr) -> Key {
+    fn frontend_key(&self, ip: IpAddr) -> Key {
         Key::AddressAndPort(ip, self.port.protocol, self.port.port)
     }
 
     /// Returns the addresses in `ips` that this table treats as external addresses.
-    fn external<'a>(&self, ips: impl IntoIterator<Item = &'a IpAddr>) -> BTreeSet<IpAddr> {
+    fn external_addresses<'a>(&self, ips: impl IntoIterator<Item = &'a IpAddr>) -> BTreeSet<IpAddr> {
         ips.into_iter()
             .copied()
             .filter(|ip| ip.is_ipv4() == self.cluster_ip.is_ipv4() && *ip != self.cluster_ip)
@@ -181,9 +181,9 @@ impl PortPlan<'_> {
 
     fn frontends(&self) -> Vec<(Key, Policy)> {
         let policy = if self.service.external_local { Policy::ExternalLocal } else { Policy::External };
-        let ips = self.external(self.service.external_ips.iter().chain(&self.service.vips));
-        let mut frontends = vec![(self.at(self.cluster_ip), Policy::Internal)];
-        frontends.extend(ips.into_iter().map(|ip| (self.at(ip), policy)));
+        let ips = self.external_addresses(self.service.external_ips.iter().chain(&self.service.vips));
+        let mut frontends = vec![(self.frontend_key(self.cluster_ip), Policy::Internal)];
+        frontends.extend(ips.into_iter().map(|ip| (self.frontend_key(ip), policy)));
         frontends.extend(self.port.node_port.map(|port| (Key::Port(self.port.protocol, port), policy)));
         frontends
     }
@@ -246,13 +246,13 @@ impl PortPlan<'_> {
                 let port = (self.port.protocol, self.port.name.clone());
                 shared.affinity.push(AffinityChain { name: name.clone(), port, timeout, endpoints });
             } else {
-                fragment.chains.push(Chain::new(name.clone(), self.spread(places)));
+                fragment.chains.push(Chain::new(name.clone(), self.endpoint_selection_rules(places)));
             }
         }
     }
 
     /// Returns the rules that choose one of the endpoints. With session affinity, a known client gets its previous endpoint.
-    fn spread(&self, places: &[Place]) -> Vec<Rule> {
+    fn endpoint_selection_rules(&self, places: &[Place]) -> Vec<Rule> {
         if self.service.affinity.is_none() {
             let protocol = Statement::ProtocolIs(self.port.protocol);
             return vec![Rule::new([protocol, Statement::SendToOneOf(places.to_vec())])];
@@ -260,8 +260,8 @@ impl PortPlan<'_> {
         let (mut rules, mut chains) = (Vec::new(), Vec::new());
         for place in places {
             let (chain, set) = self.endpoint_names(*place);
-            let before = Statement::AddressInSet { side: Side::Source, set };
-            rules.push(Rule::new([before, Statement::Goto(chain.clone())]));
+            let is_known_client = Statement::AddressInSet { side: Side::Source, set };
+            rules.push(Rule::new([is_known_client, Statement::Goto(chain.clone())]));
             chains.push(chain);
         }
         rules.push(Rule::new([Statement::GotoOneOf(chains)]));
@@ -281,7 +281,7 @@ impl PortPlan<'_> {
     /// Plans the check of `loadBalancerSourceRanges`. If the ranges allow this node, the load balancer's addresses are allowed too, because
     /// the node's own traffic can loop back with such an address as its source.
     fn firewall(&self, fragment: &mut Fragment) {
-        let vips = self.external(&self.service.vips);
+        let vips = self.external_addresses(&self.service.vips);
         let family = self.view.family;
         let of_family = |net: &&ipnet::IpNet| service_api::address::Family::of(net.addr()) == family;
         let mut nets: Vec<_> = self.service.source_ranges.iter().filter(of_family).copied().collect();
@@ -305,7 +305,9 @@ impl PortPlan<'_> {
         };
         let name = &self.names().firewall;
         fragment.chains.push(Chain::new(name.clone(), rules));
-        fragment.elements.extend(vips.into_iter().map(|ip| goto(Container::FirewallIps, self.at(ip), name)));
+        fragment
+            .elements
+            .extend(vips.into_iter().map(|ip| goto(Container::FirewallIps, self.frontend_key(ip), name)));
     }
 }
 

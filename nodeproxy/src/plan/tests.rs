@@ -19,13 +19,13 @@ use crate::{
 };
 
 /// A node `one` in zone `a` at 192.168.7.1, with pods in 10.7.0.0/24, and a Service `demo/web` at 10.96.0.1:80.
-struct Scene {
+struct Fixture {
     cluster: Cluster,
     node: NodeView,
     settings: RuleSettings,
 }
 
-fn scene(spec: &Value, endpoints: &Value) -> Scene {
+fn fixture(spec: &Value, endpoints: &Value) -> Fixture {
     let mut cluster = Cluster::new("one");
     let node = json!({"metadata": {"name": "one", "labels": {"topology.kubernetes.io/zone": "a"}},
         "status": {"addresses": [{"type": "InternalIP", "address": "192.168.7.1"}]}});
@@ -44,19 +44,20 @@ fn scene(spec: &Value, endpoints: &Value) -> Scene {
     cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
     let node = NodeView { info: cluster.node().unwrap().clone(), interfaces: Vec::new() };
     let local_traffic = LocalTraffic::ClusterCidrs(vec!["10.7.0.0/16".parse().unwrap()]);
-    Scene { cluster, node, settings: RuleSettings { local_traffic, ..RuleSettings::default() } }
+    Fixture { cluster, node, settings: RuleSettings { local_traffic, ..RuleSettings::default() } }
 }
 
-impl Scene {
+impl Fixture {
     fn table(&self, layout: RuleLayout) -> Table {
         Known { cluster: &self.cluster, node: &self.node, settings: &self.settings }.table(layout, Family::V4)
     }
 
     /// Returns the outcomes of a packet for every choice of endpoint. They must be the same in both layouts.
-    fn landings(&self, from: &str, to: &str) -> Vec<String> {
+    fn all_outcomes(&self, from: &str, to: &str) -> Vec<String> {
         let [own_chains, shared] = [RuleLayout::KubeProxy, RuleLayout::Shared].map(|layout| {
             let table = self.table(layout);
-            let mut all: Vec<String> = (0..6).map(|pick| land(&mut tracer(&table), from, to, pick)).collect();
+            let mut all: Vec<String> =
+                (0..6).map(|pick| trace_packet(&mut tracer(&table), from, to, pick)).collect();
             all.sort();
             all.dedup();
             all
@@ -89,16 +90,17 @@ fn tracer(table: &Table) -> Tracer<'_> {
 }
 
 /// Traces one packet. `to` is `address:port`, with `/udp` for UDP. The node's own packets have no input interface.
-fn land(tracer: &mut Tracer<'_>, from: &str, to: &str, pick: usize) -> String {
+fn trace_packet(tracer: &mut Tracer<'_>, from: &str, to: &str, pick: usize) -> String {
     let (to, protocol) = to.strip_suffix("/udp").map_or((to, Protocol::Tcp), |to| (to, Protocol::Udp));
     let (destination, port) = to.rsplit_once(':').unwrap();
-    let own = ["192.168.7.1", "192.168.8.1", "127.0.0.1"].contains(&from);
+    let is_from_node = ["192.168.7.1", "192.168.8.1", "127.0.0.1"].contains(&from);
     let packet = Packet {
         source: from.parse().unwrap(),
         destination: destination.parse().unwrap(),
         protocol,
         port: port.parse().unwrap(),
-        interface: (!own).then(|| if from.starts_with("10.7.0.") { "cali1" } else { "eth0" }.to_owned()),
+        interface: (!is_from_node)
+            .then(|| if from.starts_with("10.7.0.") { "cali1" } else { "eth0" }.to_owned()),
     };
     match tracer.send(packet, pick) {
         Landing::Unchanged => "unchanged".to_owned(),
@@ -110,11 +112,11 @@ fn land(tracer: &mut Tracer<'_>, from: &str, to: &str, pick: usize) -> String {
 }
 
 /// Two ready pods, one on this node and one on another.
-fn two() -> Value {
+fn local_and_remote_endpoints() -> Value {
     json!([{"addresses": ["10.7.0.2"], "nodeName": "one"}, {"addresses": ["10.7.1.2"], "nodeName": "two"}])
 }
 
-fn elsewhere() -> Value {
+fn remote_endpoint() -> Value {
     json!([{"addresses": ["10.7.1.2"], "nodeName": "two"}])
 }
 
@@ -139,9 +141,12 @@ const OUTSIDE: &str = "203.0.113.9";
 fn a_node_port_service_routes_and_masquerades_each_kind_of_packet(
     #[case] from: &str,
     #[case] to: &str,
-    #[case] lands: &[&str],
+    #[case] expected_outcome: &[&str],
 ) {
-    assert_eq!(scene(&json!({"type": "NodePort"}), &two()).landings(from, to), lands);
+    assert_eq!(
+        fixture(&json!({"type": "NodePort"}), &local_and_remote_endpoints()).all_outcomes(from, to),
+        expected_outcome
+    );
 }
 
 #[rstest]
@@ -149,50 +154,54 @@ fn a_node_port_service_routes_and_masquerades_each_kind_of_packet(
 #[case(POD, "10.96.0.1:80", &["rejected"])]
 #[case(NODE, "10.96.0.1:80", &["rejected"])]
 #[case(OUTSIDE, "192.0.2.4:80", &["rejected"])]
-fn all_traffic_is_rejected_without_endpoints(#[case] from: &str, #[case] to: &str, #[case] lands: &[&str]) {
+fn all_traffic_is_rejected_without_endpoints(
+    #[case] from: &str,
+    #[case] to: &str,
+    #[case] expected_outcome: &[&str],
+) {
     let service = json!({"type": "NodePort", "externalIPs": ["192.0.2.4"]});
-    assert_eq!(scene(&service, &json!([])).landings(from, to), lands);
+    assert_eq!(fixture(&service, &json!([])).all_outcomes(from, to), expected_outcome);
     let unready = json!([{"addresses": ["10.7.0.2"], "conditions": {"ready": false, "serving": false}}]);
-    assert_eq!(scene(&service, &unready).landings(from, to), lands);
+    assert_eq!(fixture(&service, &unready).all_outcomes(from, to), expected_outcome);
 }
 
 #[rstest]
-#[case::from_outside_stays_here(two(), OUTSIDE, "192.168.7.1:30080", &["10.7.0.2"])]
-#[case::a_pod_goes_anywhere(two(), POD, "192.168.7.1:30080", &["10.7.0.2", "10.7.1.2"])]
-#[case::the_node_too(two(), NODE, "192.168.7.1:30080", &["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"])]
-#[case::inside_is_another_policy(two(), POD, "10.96.0.1:80", &["10.7.0.2", "10.7.1.2"])]
-#[case::no_local_endpoint(elsewhere(), OUTSIDE, "192.168.7.1:30080", &["dropped"])]
-#[case::no_local_endpoint_from_a_pod(elsewhere(), POD, "192.168.7.1:30080", &["10.7.1.2"])]
-#[case::external_address(two(), OUTSIDE, "192.0.2.4:80", &["10.7.0.2"])]
-#[case::external_address_without_local_endpoint(elsewhere(), OUTSIDE, "192.0.2.4:80", &["dropped"])]
-#[case::load_balancer(two(), OUTSIDE, "192.0.2.5:80", &["10.7.0.2"])]
-#[case::load_balancer_from_a_pod(two(), POD, "192.0.2.5:80", &["10.7.0.2", "10.7.1.2"])]
-#[case::load_balancer_in_proxy_mode(two(), OUTSIDE, "192.0.2.6:80", &["unchanged"])]
+#[case::from_outside_stays_here(local_and_remote_endpoints(), OUTSIDE, "192.168.7.1:30080", &["10.7.0.2"])]
+#[case::a_pod_goes_anywhere(local_and_remote_endpoints(), POD, "192.168.7.1:30080", &["10.7.0.2", "10.7.1.2"])]
+#[case::the_node_too(local_and_remote_endpoints(), NODE, "192.168.7.1:30080", &["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"])]
+#[case::inside_is_another_policy(local_and_remote_endpoints(), POD, "10.96.0.1:80", &["10.7.0.2", "10.7.1.2"])]
+#[case::no_local_endpoint(remote_endpoint(), OUTSIDE, "192.168.7.1:30080", &["dropped"])]
+#[case::no_local_endpoint_from_a_pod(remote_endpoint(), POD, "192.168.7.1:30080", &["10.7.1.2"])]
+#[case::external_address(local_and_remote_endpoints(), OUTSIDE, "192.0.2.4:80", &["10.7.0.2"])]
+#[case::external_address_without_local_endpoint(remote_endpoint(), OUTSIDE, "192.0.2.4:80", &["dropped"])]
+#[case::load_balancer(local_and_remote_endpoints(), OUTSIDE, "192.0.2.5:80", &["10.7.0.2"])]
+#[case::load_balancer_from_a_pod(local_and_remote_endpoints(), POD, "192.0.2.5:80", &["10.7.0.2", "10.7.1.2"])]
+#[case::load_balancer_in_proxy_mode(local_and_remote_endpoints(), OUTSIDE, "192.0.2.6:80", &["unchanged"])]
 fn external_traffic_policy_local_keeps_external_traffic_on_the_node(
     #[case] endpoints: Value,
     #[case] from: &str,
     #[case] to: &str,
-    #[case] lands: &[&str],
+    #[case] expected_outcome: &[&str],
 ) {
     let service = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "externalIPs": ["192.0.2.4"],
         "loadBalancer": {"ingress": [{"ip": "192.0.2.5"}, {"ip": "192.0.2.6", "ipMode": "Proxy"}]}});
-    assert_eq!(scene(&service, &endpoints).landings(from, to), lands);
+    assert_eq!(fixture(&service, &endpoints).all_outcomes(from, to), expected_outcome);
 }
 
 #[rstest]
-#[case(two(), POD, "10.96.0.1:80", &["10.7.0.2"])]
-#[case(elsewhere(), POD, "10.96.0.1:80", &["dropped"])]
-#[case(elsewhere(), NODE, "10.96.0.1:80", &["dropped"])]
-#[case(elsewhere(), OUTSIDE, "192.168.7.1:30080", &["10.7.1.2 masqueraded"])]
+#[case(local_and_remote_endpoints(), POD, "10.96.0.1:80", &["10.7.0.2"])]
+#[case(remote_endpoint(), POD, "10.96.0.1:80", &["dropped"])]
+#[case(remote_endpoint(), NODE, "10.96.0.1:80", &["dropped"])]
+#[case(remote_endpoint(), OUTSIDE, "192.168.7.1:30080", &["10.7.1.2 masqueraded"])]
 #[case(json!([]), POD, "10.96.0.1:80", &["rejected"])]
 fn internal_traffic_policy_local_keeps_cluster_ip_traffic_on_the_node(
     #[case] endpoints: Value,
     #[case] from: &str,
     #[case] to: &str,
-    #[case] lands: &[&str],
+    #[case] expected_outcome: &[&str],
 ) {
     let service = json!({"type": "NodePort", "internalTrafficPolicy": "Local"});
-    assert_eq!(scene(&service, &endpoints).landings(from, to), lands);
+    assert_eq!(fixture(&service, &endpoints).all_outcomes(from, to), expected_outcome);
 }
 
 #[rstest]
@@ -204,22 +213,22 @@ fn internal_traffic_policy_local_keeps_cluster_ip_traffic_on_the_node(
 fn source_ranges_restrict_only_load_balancer_addresses(
     #[case] from: &str,
     #[case] to: &str,
-    #[case] lands: &[&str],
+    #[case] expected_outcome: &[&str],
 ) {
     let service = json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ["198.51.100.0/24"],
         "loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}});
-    assert_eq!(scene(&service, &two()).landings(from, to), lands);
+    assert_eq!(fixture(&service, &local_and_remote_endpoints()).all_outcomes(from, to), expected_outcome);
 }
 
 #[test]
 fn a_node_in_the_source_ranges_may_loop_back_with_the_balancers_address() {
     let service = json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ["192.168.7.0/24"],
         "loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}});
-    let lands = scene(&service, &two()).landings("192.0.2.5", "192.0.2.5:80");
-    assert_eq!(lands, ["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"]);
+    let actual = fixture(&service, &local_and_remote_endpoints()).all_outcomes("192.0.2.5", "192.0.2.5:80");
+    assert_eq!(actual, ["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"]);
     let open = json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ["0.0.0.0/0"],
         "loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}});
-    assert_eq!(scene(&open, &two()).landings(OUTSIDE, "192.0.2.5:80").len(), 2);
+    assert_eq!(fixture(&open, &local_and_remote_endpoints()).all_outcomes(OUTSIDE, "192.0.2.5:80").len(), 2);
 }
 
 /// Builds an endpoint from the last octet of its address, its node, its conditions (`r`eady, `s`erving, `t`erminating) and its hints.
@@ -239,12 +248,12 @@ fn terminating_endpoints_are_used_only_without_ready_ones(
     #[case] endpoints: &[(u8, &str, &str)],
     #[case] from: &str,
     #[case] to: &str,
-    #[case] lands: &[&str],
+    #[case] expected_outcome: &[&str],
 ) {
     let endpoints: Vec<_> =
         endpoints.iter().map(|(n, node, conditions)| endpoint(*n, node, conditions, &json!(null))).collect();
     let service = json!({"type": "NodePort", "externalTrafficPolicy": "Local"});
-    assert_eq!(scene(&service, &json!(endpoints)).landings(from, to), lands);
+    assert_eq!(fixture(&service, &json!(endpoints)).all_outcomes(from, to), expected_outcome);
 }
 
 fn zone(name: &str) -> Value {
@@ -267,10 +276,10 @@ fn node(name: &str) -> Value {
     (2, json!({"forNodes": [{"name": "two"}], "forZones": [{"name": "a"}]}))], &["10.7.9.2"])]
 fn hints_apply_only_if_all_endpoints_have_them_and_one_matches(
     #[case] hints: &[(u8, Value)],
-    #[case] lands: &[&str],
+    #[case] expected_outcome: &[&str],
 ) {
     let endpoints: Vec<_> = hints.iter().map(|(n, hints)| endpoint(*n, "x", "rs", hints)).collect();
-    assert_eq!(scene(&json!({}), &json!(endpoints)).landings(POD, "10.96.0.1:80"), lands);
+    assert_eq!(fixture(&json!({}), &json!(endpoints)).all_outcomes(POD, "10.96.0.1:80"), expected_outcome);
 }
 
 #[test]
@@ -280,19 +289,19 @@ fn an_endpoint_that_is_not_ready_needs_no_hint() {
         endpoint(2, "x", "rs", &zone("b")),
         endpoint(3, "x", "", &json!(null))
     ]);
-    assert_eq!(scene(&json!({}), &endpoints).landings(POD, "10.96.0.1:80"), ["10.7.9.1"]);
+    assert_eq!(fixture(&json!({}), &endpoints).all_outcomes(POD, "10.96.0.1:80"), ["10.7.9.1"]);
 }
 
 #[rstest]
 fn a_client_stays_with_its_endpoint(#[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout) {
     let service = json!({"type": "NodePort", "sessionAffinity": "ClientIP"});
-    let scene = scene(&service, &two());
-    let table = scene.table(layout);
-    let mut tracing = tracer(&table);
-    assert_eq!(land(&mut tracing, POD, "10.96.0.1:80", 1), "10.7.1.2");
-    assert_eq!(land(&mut tracing, POD, "10.96.0.1:80", 0), "10.7.1.2");
-    assert_eq!(land(&mut tracing, POD, "192.168.7.1:30080", 0), "10.7.1.2 masqueraded");
-    assert_eq!(land(&mut tracing, "10.7.0.8", "10.96.0.1:80", 0), "10.7.0.2");
+    let fixture = fixture(&service, &local_and_remote_endpoints());
+    let table = fixture.table(layout);
+    let mut packet_tracer = tracer(&table);
+    assert_eq!(trace_packet(&mut packet_tracer, POD, "10.96.0.1:80", 1), "10.7.1.2");
+    assert_eq!(trace_packet(&mut packet_tracer, POD, "10.96.0.1:80", 0), "10.7.1.2");
+    assert_eq!(trace_packet(&mut packet_tracer, POD, "192.168.7.1:30080", 0), "10.7.1.2 masqueraded");
+    assert_eq!(trace_packet(&mut packet_tracer, "10.7.0.8", "10.96.0.1:80", 0), "10.7.0.2");
     assert!(table.affinity().all(|set| set.timeout == 10_800));
 }
 
@@ -300,7 +309,7 @@ fn a_client_stays_with_its_endpoint(#[values(RuleLayout::KubeProxy, RuleLayout::
 fn a_terminating_pod_does_not_hide_a_new_pod_with_the_same_address() {
     let endpoints = json!([{"addresses": ["10.7.0.2"], "nodeName": "one"},
         {"addresses": ["10.7.0.2"], "nodeName": "one", "conditions": {"ready": false, "serving": true, "terminating": true}}]);
-    assert_eq!(scene(&json!({}), &endpoints).landings(POD, "10.96.0.1:80"), ["10.7.0.2"]);
+    assert_eq!(fixture(&json!({}), &endpoints).all_outcomes(POD, "10.96.0.1:80"), ["10.7.0.2"]);
 }
 
 #[rstest]
@@ -312,14 +321,14 @@ fn a_terminating_pod_does_not_hide_a_new_pod_with_the_same_address() {
 fn node_ports_are_served_only_on_the_selected_addresses(
     #[case] addresses: NodePortAddresses,
     #[case] to: &str,
-    #[case] landings: usize,
+    #[case] outcome_count: usize,
 ) {
-    let mut scene = scene(&json!({"type": "NodePort"}), &two());
-    scene.settings.node_port_addresses = addresses;
-    scene.node.interfaces =
+    let mut fixture = fixture(&json!({"type": "NodePort"}), &local_and_remote_endpoints());
+    fixture.settings.node_port_addresses = addresses;
+    fixture.node.interfaces =
         ["192.168.7.1", "192.168.8.1", "127.0.0.1"].map(|ip| ip.parse().unwrap()).to_vec();
     let from = if to.starts_with("127.") { "127.0.0.1" } else { OUTSIDE };
-    assert_eq!(scene.landings(from, to).len(), landings);
+    assert_eq!(fixture.all_outcomes(from, to).len(), outcome_count);
 }
 
 #[rstest]
@@ -330,75 +339,79 @@ fn node_ports_are_served_only_on_the_selected_addresses(
 #[case(LocalTraffic::Bridge("br0".to_owned()), OUTSIDE, "10.7.0.2 masqueraded")]
 #[case(LocalTraffic::NodeCidr, OUTSIDE, "10.7.0.2")]
 fn pod_traffic_is_recognized_by_the_configured_mode(
-    #[case] by: LocalTraffic,
+    #[case] local_traffic_mode: LocalTraffic,
     #[case] from: &str,
-    #[case] lands: &str,
+    #[case] expected_outcome: &str,
 ) {
-    let mut scene = scene(&json!({}), &json!([{"addresses": ["10.7.0.2"], "nodeName": "one"}]));
-    scene.settings.local_traffic = by;
-    assert_eq!(scene.landings(from, "10.96.0.1:80"), [lands]);
-    scene.settings.masquerade_all = true;
-    assert_eq!(scene.landings(from, "10.96.0.1:80"), ["10.7.0.2 masqueraded"]);
+    let mut fixture = fixture(&json!({}), &json!([{"addresses": ["10.7.0.2"], "nodeName": "one"}]));
+    fixture.settings.local_traffic = local_traffic_mode;
+    assert_eq!(fixture.all_outcomes(from, "10.96.0.1:80"), [expected_outcome]);
+    fixture.settings.masquerade_all = true;
+    assert_eq!(fixture.all_outcomes(from, "10.96.0.1:80"), ["10.7.0.2 masqueraded"]);
 }
 
 #[rstest]
 #[case::the_older_has_no_endpoints(json!([]), "0.0.0.0/0", "192.0.2.5", "web", "rejected")]
 #[case::the_younger_has_source_ranges(
-    elsewhere(),
+    remote_endpoint(),
     "198.51.100.0/24",
     "192.0.2.5",
     "web",
     "10.7.1.2 masqueraded"
 )]
-#[case::a_cluster_ip_wins(elsewhere(), "0.0.0.0/0", "10.96.0.2", "a", "10.7.5.5")]
+#[case::a_cluster_ip_wins(remote_endpoint(), "0.0.0.0/0", "10.96.0.2", "a", "10.7.5.5")]
 fn one_service_owns_an_address_and_port(
     #[case] endpoints: Value,
     #[case] source_range: &str,
     #[case] ip: &str,
     #[case] owner: &str,
-    #[case] lands: &str,
+    #[case] expected_outcome: &str,
 ) {
-    let mut scene = scene(&json!({"externalIPs": [ip]}), &endpoints);
-    scene.add_younger(source_range);
-    assert_eq!(scene.landings(POD, &format!("{ip}:80")), [lands]);
+    let mut fixture = fixture(&json!({"externalIPs": [ip]}), &endpoints);
+    fixture.add_younger(source_range);
+    assert_eq!(fixture.all_outcomes(POD, &format!("{ip}:80")), [expected_outcome]);
     let frontend = Key::AddressAndPort(ip.parse().unwrap(), Protocol::Tcp, 80);
-    assert!(Owners::of(&scene.cluster, Family::V4).owns(&ServiceKey::new("demo", owner), frontend));
+    assert!(Owners::of(&fixture.cluster, Family::V4).owns(&ServiceKey::new("demo", owner), frontend));
 }
 
 #[rstest]
-fn a_ready_duplicate_wins(#[values(["rs", ""], ["", "rs"], ["st", "t"], ["t", "st"])] conditions: [&str; 2]) {
+fn the_usable_endpoint_is_chosen_among_duplicates_of_an_address(
+    #[values(["rs", ""], ["", "rs"], ["st", "t"], ["t", "st"])] conditions: [&str; 2],
+) {
     let endpoints = conditions.map(|conditions| endpoint(1, "two", conditions, &json!(null)));
-    assert_eq!(scene(&json!({}), &json!(endpoints)).landings(POD, "10.96.0.1:80"), ["10.7.9.1"]);
+    assert_eq!(fixture(&json!({}), &json!(endpoints)).all_outcomes(POD, "10.96.0.1:80"), ["10.7.9.1"]);
 }
 
 #[test]
-fn an_endpoint_without_a_node_reaches_itself() {
-    let scene = scene(&json!({}), &json!([{"addresses": ["10.7.0.2"]}]));
-    assert_eq!(scene.landings("10.7.0.2", "10.96.0.1:80"), ["10.7.0.2 masqueraded"]);
+fn hairpin_traffic_is_masqueraded_for_an_endpoint_without_a_node_name() {
+    let fixture = fixture(&json!({}), &json!([{"addresses": ["10.7.0.2"]}]));
+    assert_eq!(fixture.all_outcomes("10.7.0.2", "10.96.0.1:80"), ["10.7.0.2 masqueraded"]);
 }
 
 #[rstest]
 #[case("Cluster", "10.7.1.2 masqueraded")]
 #[case("Local", "dropped")]
-fn an_address_precedes_a_node_port(
+fn an_external_ip_takes_precedence_over_a_node_port_with_the_same_number(
     #[case] policy: &str,
-    #[case] lands: &str,
-    #[values("None", "ClientIP")] of_address: &str,
-    #[values("None", "ClientIP")] of_node_port: &str,
+    #[case] expected_outcome: &str,
+    #[values("None", "ClientIP")] address_affinity: &str,
+    #[values("None", "ClientIP")] node_port_affinity: &str,
 ) {
     let service = json!({"externalIPs": [NODE], "ports": [{"name": "http", "port": 30081}],
-        "externalTrafficPolicy": policy, "sessionAffinity": of_address});
-    let mut scene = scene(&service, &elsewhere());
-    scene.add(&json!({"type": "NodePort", "clusterIPs": ["10.96.0.2"], "sessionAffinity": of_node_port,
+        "externalTrafficPolicy": policy, "sessionAffinity": address_affinity});
+    let mut fixture = fixture(&service, &remote_endpoint());
+    fixture
+        .add(&json!({"type": "NodePort", "clusterIPs": ["10.96.0.2"], "sessionAffinity": node_port_affinity,
         "ports": [{"port": 80, "nodePort": 30081}]}));
-    assert_eq!(scene.landings(OUTSIDE, "192.168.7.1:30081"), [lands]);
+    assert_eq!(fixture.all_outcomes(OUTSIDE, "192.168.7.1:30081"), [expected_outcome]);
 }
 
 #[test]
 fn no_chain_that_kube_proxy_flushes_late_uses_nodeport_ips() {
     let lookup =
         Statement::AddressInSet { side: Side::Destination, set: Container::NodePortIps.name().into() };
-    let table = scene(&json!({"type": "NodePort"}), &two()).table(RuleLayout::Shared);
+    let table =
+        fixture(&json!({"type": "NodePort"}), &local_and_remote_endpoints()).table(RuleLayout::Shared);
     for chain in table.chains().filter(|chain| names::of_service(&chain.name)) {
         assert!(chain.rules.iter().all(|rule| !rule.statements.contains(&lookup)), "{}", chain.name);
     }
@@ -406,8 +419,8 @@ fn no_chain_that_kube_proxy_flushes_late_uses_nodeport_ips() {
 
 #[test]
 fn only_the_chain_of_a_local_endpoint_marks_hairpin_traffic() {
-    let scene = scene(&json!({"sessionAffinity": "ClientIP"}), &two());
-    let (table, mark) = (scene.table(RuleLayout::KubeProxy), Statement::Mark(scene.settings.mark));
+    let fixture = fixture(&json!({"sessionAffinity": "ClientIP"}), &local_and_remote_endpoints());
+    let (table, mark) = (fixture.table(RuleLayout::KubeProxy), Statement::Mark(fixture.settings.mark));
     let endpoints = table.chains().filter(|chain| names::of_endpoint(&chain.name));
     let marking: Vec<_> = endpoints.filter(|chain| chain.rules[0].statements.contains(&mark)).collect();
     assert!(matches!(marking[..], [chain] if chain.name.ends_with("10.7.0.2/8080")), "{marking:?}");
@@ -415,12 +428,15 @@ fn only_the_chain_of_a_local_endpoint_marks_hairpin_traffic() {
 
 #[test]
 fn affinity_ids_do_not_depend_on_the_port_number() {
-    let at = |port| {
-        scene(&json!({"sessionAffinity": "ClientIP", "ports": [{"name": "http", "port": port}]}), &two())
+    let with_port = |port| {
+        fixture(
+            &json!({"sessionAffinity": "ClientIP", "ports": [{"name": "http", "port": port}]}),
+            &local_and_remote_endpoints(),
+        )
     };
-    let mut table = at(80).table(RuleLayout::Shared);
+    let mut table = with_port(80).table(RuleLayout::Shared);
     let before: Vec<_> = table.shared_chains().collect();
-    let Scene { cluster, node, settings } = &at(81);
+    let Fixture { cluster, node, settings } = &with_port(81);
     Known { cluster, node, settings }.plan_into(&mut table, &mut Change::default(), Family::V4);
     assert_eq!(table.shared_chains().collect::<Vec<_>>(), before);
 }
@@ -428,21 +444,25 @@ fn affinity_ids_do_not_depend_on_the_port_number() {
 #[rstest]
 #[case(false, "unchanged")]
 #[case(true, "dropped")]
-fn loopback_is_guarded_while_it_is_routed(#[case] routes_loopback: bool, #[case] lands: &str) {
-    let Scene { cluster, node, settings } = &scene(&json!({"type": "NodePort"}), &two());
+fn external_traffic_to_loopback_is_dropped_while_route_localnet_is_on(
+    #[case] routes_loopback: bool,
+    #[case] expected_outcome: &str,
+) {
+    let Fixture { cluster, node, settings } =
+        &fixture(&json!({"type": "NodePort"}), &local_and_remote_endpoints());
     let mut table = Table::default();
     table.routes_loopback = routes_loopback;
     Known { cluster, node, settings }.plan_into(&mut table, &mut Change::default(), Family::V4);
-    assert_eq!(land(&mut tracer(&table), OUTSIDE, "127.0.0.1:2222", 0), lands);
-    assert_eq!(land(&mut tracer(&table), "127.0.0.1", "127.0.0.1:30080", 0), "unchanged");
+    assert_eq!(trace_packet(&mut tracer(&table), OUTSIDE, "127.0.0.1:2222", 0), expected_outcome);
+    assert_eq!(trace_packet(&mut tracer(&table), "127.0.0.1", "127.0.0.1:30080", 0), "unchanged");
 }
 
 /// Returns the outcome of a packet in the modes `iptables`, `ipvs` and `nftables`.
 fn outcomes_by_mode(spec: &Value, endpoints: &Value, from: &str, to: &str) -> [String; 3] {
     [Mode::Iptables, Mode::Ipvs, Mode::Nftables].map(|mode| {
-        let mut scene = scene(spec, endpoints);
-        scene.cluster = scene.cluster.with_mode(mode);
-        scene.landings(from, to).join(", ")
+        let mut fixture = fixture(spec, endpoints);
+        fixture.cluster = fixture.cluster.with_mode(mode);
+        fixture.all_outcomes(from, to).join(", ")
     })
 }
 
@@ -500,7 +520,7 @@ fn the_iptables_back_end_blocks_invalid_packets_and_loopback_as_in_kube_proxy(
     #[case] mode: Mode,
     #[case] blocks: bool,
 ) {
-    let Scene { cluster, node, settings } = scene(&json!({}), &json!([]));
+    let Fixture { cluster, node, settings } = fixture(&json!({}), &json!([]));
     let known = Known { cluster: &cluster.with_mode(mode), node: &node, settings: &settings };
     let rules = crate::iptables::rules(known, Family::V4);
     assert_eq!(rules.contains("--ctstate INVALID -j DROP"), blocks, "{rules}");

@@ -28,7 +28,7 @@ const INPUT: &str = "input";
 /// An empty chain. Going to it accepts the packet.
 const ALLOW: &str = "allow";
 /// The prefix of an empty chain whose name ends with a Unix time.
-const SINCE: &str = "since-";
+const START_TIME_PREFIX: &str = "since-";
 /// IPVS intercepts its packets at priority 99. At an earlier priority, a UDP flow without replies would be rejected as new.
 const AFTER_IPVS: i32 = 200;
 
@@ -85,8 +85,9 @@ impl Guard {
         ops.extend(
             [Container::ClusterIps, Container::ServiceIps, Container::ServiceNodePorts].map(Op::AddContainer),
         );
-        let time = self.since.map(|since| Chain::new(format!("{SINCE}{}", since.as_second()), []));
-        for chain in chains().into_iter().chain(time) {
+        let start_time_chain =
+            self.since.map(|since| Chain::new(format!("{START_TIME_PREFIX}{}", since.as_second()), []));
+        for chain in chains().into_iter().chain(start_time_chain) {
             ops.push(Op::AddChain(chain.clone()));
             ops.extend(chain.rules.into_iter().map(|rule| Op::AddRule { chain: chain.name.clone(), rule }));
         }
@@ -145,7 +146,7 @@ fn chains() -> [Chain; 4] {
 /// When a previous process began the drain.
 pub(super) fn recorded_start() -> Option<Timestamp> {
     let table = Netlink::open().ok()?.for_table(TABLE).read(Family::V4).ok()?;
-    let seconds = table.chains.keys().find_map(|name| name.strip_prefix(SINCE)?.parse().ok())?;
+    let seconds = table.chains.keys().find_map(|name| name.strip_prefix(START_TIME_PREFIX)?.parse().ok())?;
     Timestamp::from_second(seconds).ok()
 }
 

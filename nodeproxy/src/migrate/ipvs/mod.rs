@@ -133,7 +133,7 @@ impl Drain {
         }
         let now = Timestamp::now();
         let elapsed = now.duration_since(*self.since.get_or_insert(now)).try_into().unwrap_or_default();
-        let left = self.settings.timeout.saturating_sub(elapsed);
+        let time_left = self.settings.timeout.saturating_sub(elapsed);
         let interface = Interface::read()?;
         // An external address that no Service has any more may now belong to another host. While the address is local, neither the node nor
         // its pods can reach that host.
@@ -141,7 +141,7 @@ impl Drain {
         let (connections, used) = self.drain_servers(&services, &interface, &withdrawn)?;
         let connections = connections + interface.release(&used, &withdrawn)?;
         // Without the guard, the node's ports would be open on the Service addresses.
-        if connections == 0 || left.is_zero() || self.written.is_none() {
+        if connections == 0 || time_left.is_zero() || self.written.is_none() {
             if connections > 0 {
                 tracing::warn!(
                     connections,
@@ -156,7 +156,7 @@ impl Drain {
             self.logged = Some(Instant::now());
             tracing::info!(
                 connections,
-                seconds_left = left.as_secs(),
+                seconds_left = time_left.as_secs(),
                 "draining IPVS; new connections use this proxy's rules"
             );
         }
@@ -175,7 +175,7 @@ impl Drain {
             return Ok((total, used));
         }
         let mut ipvs = Ipvs::open()?;
-        for server in self.own_servers(&mut ipvs, interface)? {
+        for server in self.kube_proxy_servers(&mut ipvs, interface)? {
             let (changes, connections) = if withdrawn.contains(&server.address.ip) {
                 (vec![Change::DeleteVirtualServer], 0)
             } else {
@@ -199,7 +199,7 @@ impl Drain {
         let interface = Interface::read()?;
         if servers::is_loaded() {
             let mut ipvs = Ipvs::open()?;
-            for server in self.own_servers(&mut ipvs, &interface)? {
+            for server in self.kube_proxy_servers(&mut ipvs, &interface)? {
                 if !self.settings.excludes(server) {
                     ipvs.apply(server, Change::DeleteVirtualServer)?;
                 }
@@ -217,7 +217,11 @@ impl Drain {
         Ok(guard::remove()?)
     }
 
-    fn own_servers(&self, ipvs: &mut Ipvs, interface: &Interface) -> Result<Vec<VirtualServer>, SocketError> {
+    fn kube_proxy_servers(
+        &self,
+        ipvs: &mut Ipvs,
+        interface: &Interface,
+    ) -> Result<Vec<VirtualServer>, SocketError> {
         let mut servers = ipvs.virtual_servers()?;
         let local_ips = interface.local_ips();
         servers.retain(|server| server.is_among(&self.frontends, &local_ips));
@@ -236,14 +240,14 @@ pub fn remove_ipvs(settings: &DrainSettings) -> io::Result<()> {
 pub(super) struct Usage {
     pub(super) node_port_ips: BTreeSet<IpAddr>,
     pub(super) has_foreign_servers: bool,
-    own_servers: Vec<VirtualServer>,
+    kube_proxy_servers: Vec<VirtualServer>,
 }
 
 impl Usage {
     /// The lowest address of a virtual server that belongs to kube-proxy, but that a drain would leave in place because `settings` excludes
     /// it.
     pub(super) fn first_excluded(&self, settings: &DrainSettings) -> Option<IpAddr> {
-        let excluded = self.own_servers.iter().filter(|server| settings.excludes(**server));
+        let excluded = self.kube_proxy_servers.iter().filter(|server| settings.excludes(**server));
         excluded.map(|server| server.address.ip).min()
     }
 }
@@ -255,7 +259,7 @@ pub(super) fn usage() -> Result<Usage, SocketError> {
         let local_ips = interface.local_ips();
         for server in Ipvs::open()?.virtual_servers()? {
             if server.is_among(&frontends, &local_ips) {
-                usage.own_servers.push(server);
+                usage.kube_proxy_servers.push(server);
             } else {
                 usage.has_foreign_servers = true;
             }

@@ -113,11 +113,11 @@ impl<'a> Services<'a> {
 /// A current endpoint keeps its weight, because kube-proxy restores weights only in its first sync.
 pub(super) fn drain(
     protocol: Protocol,
-    reals: &[RealServer],
+    real_servers: &[RealServer],
     endpoints: &BTreeSet<Place>,
 ) -> (Vec<Change>, u32) {
     let (mut changes, mut connections) = (Vec::new(), 0);
-    for real in reals {
+    for real in real_servers {
         let is_removed = !endpoints.contains(&real.address);
         // A UDP flow never closes by itself, so it must be moved off a removed endpoint.
         if is_removed && (protocol == Protocol::Udp || real.connections == 0) {
@@ -150,14 +150,14 @@ mod tests {
     #[case::tcp_continues(Protocol::Tcp, [2, 3], Change::Quiesce(REMOVED), 5)]
     #[case::udp_moves(Protocol::Udp, [2, 3], Change::DeleteRealServer(REMOVED), 2)]
     #[case::last_udp_flow(Protocol::Udp, [0, 3], Change::DeleteVirtualServer, 0)]
-    fn only_connections_keep_a_server(
+    fn drain_keeps_a_server_only_while_it_has_connections(
         #[case] protocol: Protocol,
         #[case] connections: [u32; 2],
         #[case] change: Change,
-        #[case] left: u32,
+        #[case] remaining: u32,
     ) {
-        let reals = [(CURRENT, connections[0]), (REMOVED, connections[1])]
+        let real_servers = [(CURRENT, connections[0]), (REMOVED, connections[1])]
             .map(|(address, connections)| RealServer { address, weight: 1, connections });
-        assert_eq!(drain(protocol, &reals, &[CURRENT].into()), (vec![change], left));
+        assert_eq!(drain(protocol, &real_servers, &[CURRENT].into()), (vec![change], remaining));
     }
 }

@@ -75,18 +75,22 @@ impl Ipvs {
                 if number(SVC_ATTR_AF)? == family_number(Family::V4) { Family::V4 } else { Family::V6 };
             Some(VirtualServer {
                 protocol: Protocol::by_number(number(SVC_ATTR_PROTOCOL)?)?,
-                address: place(family, fixed(attrs, SVC_ATTR_ADDR)?, fixed(attrs, SVC_ATTR_PORT)?)?,
+                address: decode_address(family, fixed(attrs, SVC_ATTR_ADDR)?, fixed(attrs, SVC_ATTR_PORT)?)?,
             })
         })
     }
 
     pub(super) fn real_servers(&mut self, server: VirtualServer) -> Result<Vec<RealServer>, SocketError> {
         let family = server.address.family();
-        self.request(CMD_GET_DEST, DUMP, &identify(server), |attrs| {
+        self.request(CMD_GET_DEST, DUMP, &server_attributes(server), |attrs| {
             let attrs = find_attr(attrs, CMD_ATTR_DEST)?;
             let number = |kind| fixed(attrs, kind).map(u32::from_ne_bytes);
             Some(RealServer {
-                address: place(family, fixed(attrs, DEST_ATTR_ADDR)?, fixed(attrs, DEST_ATTR_PORT)?)?,
+                address: decode_address(
+                    family,
+                    fixed(attrs, DEST_ATTR_ADDR)?,
+                    fixed(attrs, DEST_ATTR_PORT)?,
+                )?,
                 weight: number(DEST_ATTR_WEIGHT)?,
                 connections: number(DEST_ATTR_ACTIVE_CONNS)? + number(DEST_ATTR_INACT_CONNS)?,
             })
@@ -99,7 +103,7 @@ impl Ipvs {
             Change::DeleteRealServer(real) => (CMD_DEL_DEST, Some(real)),
             Change::Quiesce(real) => (CMD_SET_DEST, Some(real)),
         };
-        let mut attrs = identify(server);
+        let mut attrs = server_attributes(server);
         if let Some(real) = real {
             nest(&mut attrs, CMD_ATTR_DEST, |attrs| {
                 push(attrs, DEST_ATTR_ADDR, &padded(real.ip));
@@ -129,7 +133,7 @@ impl Ipvs {
     }
 }
 
-fn identify(VirtualServer { protocol, address }: VirtualServer) -> Vec<u8> {
+fn server_attributes(VirtualServer { protocol, address }: VirtualServer) -> Vec<u8> {
     let mut attrs = Vec::new();
     nest(&mut attrs, CMD_ATTR_SERVICE, |attrs| {
         push(attrs, SVC_ATTR_AF, &u16::from(family_number(address.family())).to_ne_bytes());
@@ -140,7 +144,7 @@ fn identify(VirtualServer { protocol, address }: VirtualServer) -> Vec<u8> {
     attrs
 }
 
-fn place(family: Family, ip: [u8; 16], port: [u8; 2]) -> Option<Place> {
+fn decode_address(family: Family, ip: [u8; 16], port: [u8; 2]) -> Option<Place> {
     let length = if family == Family::V4 { 4 } else { 16 };
     Some(Place { ip: from_bytes(&ip[..length])?, port: u16::from_be_bytes(port) })
 }

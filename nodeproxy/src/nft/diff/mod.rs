@@ -43,7 +43,7 @@ pub struct Table {
 
 /// The contents of all sets and maps for one key.
 #[derive(Debug)]
-struct Held {
+struct KeyContents {
     elements: Vec<Element>,
     entries: Vec<Entry>,
 }
@@ -56,7 +56,7 @@ pub struct Change {
     capacity_before: Option<Capacity>,
     before: Vec<(ServiceKey, Option<Part>)>,
     /// The previous contents of the keys that may have changed.
-    elements: BTreeMap<Key, Held>,
+    elements: BTreeMap<Key, KeyContents>,
     /// The number of endpoints in changed routes.
     slots: usize,
     flushes: Vec<Op>,
@@ -107,13 +107,13 @@ impl Change {
         let timeouts: HashMap<&str, u32> = old.affinity.iter().map(|set| (&*set.name, set.timeout)).collect();
         let (mut kept_chains, mut kept_sets) = (0, 0);
         // A set whose timeout changes is recreated, so the rules that use it must be rewritten too.
-        let mut remade = Vec::new();
+        let mut recreated_sets = Vec::new();
         for set in &new.affinity {
             match timeouts.get(&*set.name) {
                 Some(timeout) if *timeout == set.timeout => kept_sets += 1,
                 Some(_) => {
                     kept_sets += 1;
-                    remade.push(&set.name);
+                    recreated_sets.push(&set.name);
                     self.set_deletes.push(Op::DeleteSet(set.name.clone()));
                     self.set_adds.push(Op::AddAffinitySet(set.clone()));
                 }
@@ -128,7 +128,7 @@ impl Change {
                 }
                 Some(before) => {
                     kept_chains += 1;
-                    if before.rules != chain.rules || previous != scheduler || !remade.is_empty() {
+                    if before.rules != chain.rules || previous != scheduler || !recreated_sets.is_empty() {
                         self.flushes.push(Op::FlushChain(chain.name.clone()));
                         self.rules.extend(Step::rules(chain, scheduler));
                     }
@@ -201,7 +201,7 @@ impl Table {
 
     /// All elements, each once.
     pub fn elements(&self) -> impl Iterator<Item = &Element> {
-        self.base.elements.iter().chain(self.claims.keys().flat_map(|key| self.owned(*key)))
+        self.base.elements.iter().chain(self.claims.keys().flat_map(|key| self.owner_elements(*key)))
     }
 
     /// The element in a slot, if the Service that owns the key has one there.
@@ -240,17 +240,19 @@ impl Table {
         }
     }
 
-    fn owned(&self, key: Key) -> &[Element] {
+    fn owner_elements(&self, key: Key) -> &[Element] {
         self.owner(key).map_or(&[], |part| part.elements(key))
     }
 
     fn elements_of(&self, key: Key) -> impl Iterator<Item = &Element> {
-        self.owned(key).iter().chain(self.base.elements.iter().filter(move |element| element.key == key))
+        self.owner_elements(key)
+            .iter()
+            .chain(self.base.elements.iter().filter(move |element| element.key == key))
     }
 
-    fn held(&self, key: Key) -> Held {
+    fn contents_of(&self, key: Key) -> KeyContents {
         let entries = self.route(key).map(Route::entries).unwrap_or_default();
-        Held { elements: self.elements_of(key).cloned().collect(), entries }
+        KeyContents { elements: self.elements_of(key).cloned().collect(), entries }
     }
 
     /// Sets the part that belongs to no Service.
@@ -260,7 +262,7 @@ impl Table {
         }
         change.add_part((&self.base, Scheduler::Random), (&base, Scheduler::Random));
         for element in self.base.elements.iter().chain(&base.elements) {
-            change.elements.entry(element.key).or_insert_with(|| self.held(element.key));
+            change.elements.entry(element.key).or_insert_with(|| self.contents_of(element.key));
         }
         let before = std::mem::replace(&mut self.base, base);
         change.base_before.get_or_insert(before);
@@ -294,7 +296,7 @@ impl Table {
             if before != after {
                 change.elements.entry(key).or_insert_with(|| {
                     change.slots += after.1.or(before.1).map_or(0, |route| route.endpoints.len());
-                    self.held(key)
+                    self.contents_of(key)
                 });
             }
         }
@@ -340,14 +342,14 @@ impl Table {
 
     /// [`Self::ops`] for either layout.
     pub(crate) fn steps(&self, change: &Change) -> Vec<Step> {
-        let (mut steps, mut last) = (Vec::new(), Vec::new());
+        let (mut steps, mut final_steps) = (Vec::new(), Vec::new());
         for (key, before) in &change.elements {
-            let after = self.held(*key);
+            let after = self.contents_of(*key);
             let removed = before.elements.iter().filter(|element| !after.elements.contains(element));
             steps.extend(removed.map(|element| Step::Op(Op::DeleteElement(element.clone()))));
-            last.extend(Step::entries(*key, &before.entries, &after.entries));
+            final_steps.extend(Step::entries(*key, &before.entries, &after.entries));
             let added = after.elements.into_iter().filter(|element| !before.elements.contains(element));
-            last.extend(added.map(|element| Step::Op(Op::AddElement(element))));
+            final_steps.extend(added.map(|element| Step::Op(Op::AddElement(element))));
         }
         for ops in [&change.flushes, &change.set_deletes, &change.set_adds, &change.chain_adds] {
             steps.extend(ops.iter().cloned().map(Step::Op));
@@ -369,7 +371,7 @@ impl Table {
                 steps.extend(Step::shared_rules(&name, rules));
             }
         }
-        steps.extend(last);
+        steps.extend(final_steps);
         steps
     }
 

@@ -19,7 +19,7 @@ fn apply(table: &mut Table, key: &ServiceKey, rules: Option<ServiceRules>) -> Ve
 }
 
 #[test]
-fn a_changed_rule_is_two_steps() {
+fn changing_a_rule_flushes_the_chain_and_adds_the_new_rule() {
     let (mut table, key) = (Table::default(), ServiceKey::new("a", "b"));
     assert_eq!(apply(&mut table, &key, Some(rules(1, "x", Statement::Drop))).len(), 3);
     let ops = apply(&mut table, &key, Some(rules(1, "x", Statement::Reject)));
@@ -55,13 +55,13 @@ fn reverting_a_change_restores_the_table() {
 #[test]
 fn a_set_with_a_new_timeout_is_recreated_after_its_rules_are_flushed() {
     let (mut table, key) = (Table::default(), ServiceKey::new("a", "b"));
-    let with = |timeout| {
+    let with_timeout = |timeout| {
         let mut rules = rules(1, "x", Statement::Remember("affinity-x".into()));
         rules.fragment.affinity.push(AffinitySet { name: "affinity-x".into(), timeout });
         Some(rules)
     };
-    apply(&mut table, &key, with(1));
-    let ops = apply(&mut table, &key, with(2));
+    apply(&mut table, &key, with_timeout(1));
+    let ops = apply(&mut table, &key, with_timeout(2));
     assert!(
         matches!(&ops[..], [Op::FlushChain(_), Op::DeleteSet(_), Op::AddAffinitySet(_), Op::AddRule { .. }]),
         "{ops:?}"

@@ -1,8 +1,8 @@
 //! The model of the shared layout, in which all Services use the same maps and chains. No I/O.
 //!
 //! A *frontend* is an address and port, or a node port. Its `n` endpoints fill the slots `0..n` of a map. A separate set holds the
-//! frontend's *size class*, which is `n` rounded up to a power of two. The size class selects the chain that *draws* a slot, that is, picks
-//! a slot at random. None of these elements holds a verdict, so the kernel does not revalidate the table when they change.
+//! frontend's *size class*, which is `n` rounded up to a power of two. The size class selects the chain that chooses a slot at random.
+//! None of these elements holds a verdict, so the kernel does not revalidate the table when they change.
 
 mod rules;
 mod sets;

@@ -9,9 +9,9 @@ pub(crate) const ENTRY_CHAIN: &str = "shared/services";
 pub(crate) const NODE_IPS_CHAIN: &str = "shared/node-ips";
 /// Looks up the node ports of Services that have chains of their own.
 pub(crate) const OWN_NODE_PORTS_CHAIN: &str = "shared/own-nodeports";
-/// How many times a connection draws a random slot before it falls back to the lower half of the slots. More than half of the slots are
-/// filled, so fewer than one connection in 65,536 draws an empty slot every time.
-const MAX_DRAWS: usize = 16;
+/// How many times a connection tries a random slot before it falls back to the lower half of the slots. More than half of the slots are
+/// filled, so fewer than one connection in 65,536 gets an empty slot every time.
+const MAX_SLOT_ATTEMPTS: usize = 16;
 
 /// A part of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,8 +21,8 @@ pub(crate) enum Term {
     FrontendIn(SharedSet),
     /// The frontend's endpoint list has this size class.
     SizeIs(List, u32),
-    /// Draws a slot below this number, and rewrites the destination if the slot is filled.
-    Draw(List, u32),
+    /// Chooses a random slot below this number, and rewrites the destination if the slot is filled.
+    SlotChoice(List, u32),
     /// The source is a client of the endpoint with this ID.
     IsClient(u32),
     /// Records the source as a client for `timeout` seconds.
@@ -61,7 +61,7 @@ impl Capacity {
     /// Grows to include the chains that already exist.
     pub(crate) fn adopt(&mut self, exists: impl Fn(&str) -> bool) {
         for list in List::all() {
-            for slots in classes(u32::MAX).take_while(|slots| exists(&draw_chain_name(list, *slots))) {
+            for slots in size_classes(u32::MAX).take_while(|slots| exists(&slot_chain_name(list, *slots))) {
                 self.grow(list, slots);
             }
         }
@@ -72,19 +72,19 @@ impl Capacity {
         let mut chains = Vec::new();
         for list in List::all() {
             let mut rules = Vec::new();
-            for slots in classes(self.0[list.index()]) {
-                let name = draw_chain_name(list, slots);
+            for slots in size_classes(self.0[list.index()]) {
+                let name = slot_chain_name(list, slots);
                 rules.push(vec![Term::SizeIs(list, slots), Term::Plain(Statement::Jump(name.clone()))]);
-                let mut draws = vec![vec![Term::Draw(list, slots)]];
+                let mut attempts = vec![vec![Term::SlotChoice(list, slots)]];
                 // In the size classes 1 and 2, every slot is filled. In any larger class, at least the lower half of the slots is filled.
                 if slots > 2 {
-                    draws.resize(MAX_DRAWS, vec![Term::Draw(list, slots)]);
-                    draws.push(vec![Term::Draw(list, slots / 2)]);
+                    attempts.resize(MAX_SLOT_ATTEMPTS, vec![Term::SlotChoice(list, slots)]);
+                    attempts.push(vec![Term::SlotChoice(list, slots / 2)]);
                 }
-                chains.push(SharedChain { name, rules: draws });
+                chains.push(SharedChain { name, rules: attempts });
             }
             // This fallback serves a packet that is traversing these chains while a transaction changes the size class.
-            rules.push(vec![Term::Draw(list, 1)]);
+            rules.push(vec![Term::SlotChoice(list, 1)]);
             chains.push(SharedChain { name: list.chain(), rules });
         }
         for kind in FrontendKind::ALL {
@@ -106,10 +106,10 @@ impl Capacity {
     }
 }
 
-fn classes(largest: u32) -> impl Iterator<Item = u32> {
+fn size_classes(largest: u32) -> impl Iterator<Item = u32> {
     (0..=largest.ilog2()).map(|power| 1 << power)
 }
 
-fn draw_chain_name(list: List, slots: u32) -> Name {
+fn slot_chain_name(list: List, slots: u32) -> Name {
     format!("{}/pick-{slots}", list.chain()).into()
 }

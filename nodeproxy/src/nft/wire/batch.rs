@@ -121,7 +121,7 @@ impl AnonymousSetNames {
 
 /// A reference to a set that was created in this transaction.
 #[derive(Debug, Clone)]
-pub(crate) struct OwnRef {
+pub(crate) struct AnonymousSetRef {
     /// The set's ID within the transaction.
     pub id: u32,
     /// The set's name.
@@ -157,11 +157,11 @@ impl<'a> Batch<'a> {
             sets: 0,
             names,
         };
-        batch.edge(BATCH_BEGIN);
+        batch.add_batch_marker(BATCH_BEGIN);
         batch
     }
 
-    fn edge(&mut self, number: u16) {
+    fn add_batch_marker(&mut self, number: u16) {
         let mut header = Nfgenmsg::new();
         header.set_res_id(SUBSYSTEM);
         message(&mut self.buffer, number, 0, self.sequence, &header, |buffer| {
@@ -183,8 +183,8 @@ impl<'a> Batch<'a> {
     }
 
     /// Allocates an ID and a name for a new anonymous set.
-    pub(crate) fn own_set(&mut self) -> OwnRef {
-        OwnRef { id: self.set_id(), name: self.names.next() }
+    pub(crate) fn allocate_anonymous_set(&mut self) -> AnonymousSetRef {
+        AnonymousSetRef { id: self.set_id(), name: self.names.next() }
     }
 
     /// Adds a message.
@@ -196,7 +196,7 @@ impl<'a> Batch<'a> {
 
     /// Finishes the transaction. Returns its bytes, and the step of each message.
     pub(crate) fn end(mut self) -> (Vec<u8>, Vec<u32>) {
-        self.edge(BATCH_END);
+        self.add_batch_marker(BATCH_END);
         (self.buffer, self.steps)
     }
 }

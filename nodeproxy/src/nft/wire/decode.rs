@@ -13,8 +13,8 @@ use service_api::address::Family;
 
 use super::{
     elements::{Bytes, Raw, RawVerdict, key_of},
-    encode::{datatype, note as note_kind},
-    expr::{Expr, Header, LoweredRule, OwnKey, OwnSet, SetRef, VERDICT},
+    encode::{datatype, note as user_data_kind},
+    expr::{AnonymousKey, AnonymousSet, Expr, Header, LoweredRule, SetRef, VERDICT},
     instructions::{
         BYTEORDER_ATTRIBUTES, DROP, DYNSET_TIMEOUT, GOTO, HASH_ATTRIBUTES, HASH_OFFSET, HOST_TO_NETWORK,
         INCREMENTAL, JUMP, LOOKUP_FLAGS, LOOKUP_FROM, LOOKUP_SET, LOOKUP_TO,
@@ -43,13 +43,13 @@ fn name(of: &CStr) -> Name {
 }
 
 /// Returns the text of the user data entry of this kind, if there is one.
-fn note(notes: &[u8], kind: u8) -> Option<String> {
-    let value = note_bytes(notes, kind)?;
+fn user_data_text(user_data: &[u8], kind: u8) -> Option<String> {
+    let value = user_data_bytes(user_data, kind)?;
     Some(String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned())
 }
 
-fn note_bytes(notes: &[u8], kind: u8) -> Option<&[u8]> {
-    let mut rest = notes;
+fn user_data_bytes(user_data: &[u8], kind: u8) -> Option<&[u8]> {
+    let mut rest = user_data;
     while let [of, length, tail @ ..] = rest {
         let (value, next) = tail.split_at_checked(usize::from(*length))?;
         if *of == kind {
@@ -61,7 +61,7 @@ fn note_bytes(notes: &[u8], kind: u8) -> Option<&[u8]> {
 }
 
 /// Calls `read` if the message has a complete `nfgenmsg` header, which precedes its attributes.
-fn framed<T>(body: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
+fn decode_if_complete<T>(body: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
     (body.len() >= NLM_HEADER && Nfgenmsg::new_from_slice(&body[..NLM_HEADER]).is_some())
         .then(|| read(body))
         .flatten()
@@ -84,9 +84,9 @@ pub(crate) fn generation_of(body: &[u8]) -> Option<u32> {
 impl Snapshot {
     /// Decodes a table message.
     pub(crate) fn on_table(&mut self, body: &[u8]) {
-        let found = framed(body, |body| {
+        let found = decode_if_complete(body, |body| {
             let (_, attrs) = OpNewtableDo::decode_request(body);
-            let comment = attrs.get_userdata().ok().and_then(|notes| note(notes, 0));
+            let comment = attrs.get_userdata().ok().and_then(|user_data| user_data_text(user_data, 0));
             let owned = attrs.get_owner().is_ok();
             self.dormant = attrs.get_flags().is_ok_and(|flags| flags & DORMANT != 0);
             Some((comment, owned))
@@ -96,7 +96,7 @@ impl Snapshot {
 
     /// Decodes a chain message.
     pub(crate) fn on_chain(&mut self, body: &[u8]) {
-        framed(body, |body| {
+        decode_if_complete(body, |body| {
             let (_, attrs) = OpNewchainDo::decode_request(body);
             let base = attrs.get_hook().ok().and_then(|hook| {
                 let kind = attrs.get_type().map(text).ok()?;
@@ -111,7 +111,7 @@ impl Snapshot {
 
     /// Decodes a message about a set or a map.
     pub(crate) fn on_set(&mut self, body: &[u8]) {
-        framed(body, |body| {
+        decode_if_complete(body, |body| {
             let (_, attrs) = OpNewsetDo::decode_request(body);
             let milliseconds = u64::from_be(attrs.get_timeout().unwrap_or(0));
             let set = KernelSet {
@@ -130,7 +130,7 @@ impl Snapshot {
 
     /// Decodes a message with the elements of a set.
     pub(crate) fn on_elements(&mut self, body: &[u8], family: Family) {
-        framed(body, |body| {
+        decode_if_complete(body, |body| {
             let (_, attrs) = OpNewsetelemDo::decode_request(body);
             let set = name(attrs.get_set().ok()?);
             let (container, shared) = (Container::by_name(&set), SharedSet::by_name(&set));
@@ -141,10 +141,16 @@ impl Snapshot {
                 let data = elem.get_data().ok();
                 let raw = Raw {
                     key,
-                    ends: flags.is_some_and(|flags: [u8; 4]| u32::from_be_bytes(flags) & 1 != 0),
-                    jump: data.as_ref().and_then(|data| jump(&data.get_verdict().ok()?).ok()),
+                    is_range_end: flags.is_some_and(|flags: [u8; 4]| u32::from_be_bytes(flags) & 1 != 0),
+                    map_verdict: data
+                        .as_ref()
+                        .and_then(|data| decode_verdict(&data.get_verdict().ok()?).ok()),
                     data: data.and_then(|data| value(&data).ok()),
-                    comment: elem.get_userdata().ok().and_then(|notes| note(notes, 0)).map(Into::into),
+                    comment: elem
+                        .get_userdata()
+                        .ok()
+                        .and_then(|user_data| user_data_text(user_data, 0))
+                        .map(Into::into),
                 };
                 if let Some(container) = container {
                     self.elements
@@ -168,7 +174,7 @@ impl Snapshot {
         let fixed =
             shared.chain(Container::ALL.map(Container::name)).filter(|name| self.sets.contains_key(*name));
         let rules = self.chains.values().flat_map(|chain| &chain.rules).filter(|rule| rule.digest.is_none());
-        fixed.map(Name::from).chain(rules.flat_map(|rule| rule.own.clone())).collect()
+        fixed.map(Name::from).chain(rules.flat_map(|rule| rule.anonymous_sets.clone())).collect()
     }
 
     /// Sorts the entries and removes duplicates. A dump can repeat elements while the kernel resizes a set.
@@ -181,12 +187,13 @@ impl Snapshot {
 
     /// Decodes a rule message. All sets must have been decoded first.
     pub(crate) fn on_rule(&mut self, body: &[u8]) {
-        framed(body, |body| {
+        decode_if_complete(body, |body| {
             let (_, attrs) = OpNewruleDo::decode_request(body);
-            let notes = attrs.get_userdata().unwrap_or_default();
-            let digest = note_bytes(notes, note_kind::DIGEST).map(<[u8]>::to_vec);
-            let rule = LoweredRule { exprs: Vec::new(), sets: Vec::new(), comment: note(notes, 0) };
-            let mut rule = KernelRule { rule, own: Vec::new(), digest };
+            let user_data = attrs.get_userdata().unwrap_or_default();
+            let digest = user_data_bytes(user_data, user_data_kind::DIGEST).map(<[u8]>::to_vec);
+            let rule =
+                LoweredRule { exprs: Vec::new(), sets: Vec::new(), comment: user_data_text(user_data, 0) };
+            let mut rule = KernelRule { rule, anonymous_sets: Vec::new(), digest };
             for elem in attrs.get_expressions().ok()?.get_elem() {
                 let known = self.expr(&elem, &mut rule);
                 let unknown = || Expr::Unknown(elem.get_name().map(text).unwrap_or_default());
@@ -237,17 +244,17 @@ impl Snapshot {
                 Expr::Fib { flags: attrs.get_flags()?, to: attrs.get_dreg()? }
             }
             ExprOps::Numgen(attrs) if attrs.get_type()? == 1 => Expr::Numgen {
-                below: attrs.get_modulus()?,
+                modulus: attrs.get_modulus()?,
                 offset: attrs.get_offset().unwrap_or(0),
                 to: u32::from_be(attrs.get_dreg()?),
             },
             ExprOps::Numgen(attrs)
                 if attrs.get_type()? == INCREMENTAL && attrs.get_offset().unwrap_or(0) == 0 =>
             {
-                Expr::Counter { below: attrs.get_modulus()?, to: u32::from_be(attrs.get_dreg()?) }
+                Expr::Counter { modulus: attrs.get_modulus()?, to: u32::from_be(attrs.get_dreg()?) }
             }
             ExprOps::Immediate(attrs) if attrs.get_dreg()? == VERDICT => {
-                Expr::Verdict(jump(&attrs.get_data()?.get_verdict()?)?)
+                Expr::Verdict(decode_verdict(&attrs.get_data()?.get_verdict()?)?)
             }
             ExprOps::Immediate(attrs) => {
                 Expr::Immediate { to: attrs.get_dreg()?, value: value(&attrs.get_data()?)? }
@@ -276,8 +283,8 @@ impl Snapshot {
             b"masq" if number(1) == Some(0x10) => Some(Expr::Masquerade),
             b"redir" if attrs.is_empty() => Some(Expr::Redirect),
             b"hash" if number(HASH_OFFSET).unwrap_or(0) == 0 => {
-                let [from, to, len, below, seed] = HASH_ATTRIBUTES.map(number);
-                Some(Expr::Hash { from: from?, len: len?, seed: seed?, below: below?, to: to? })
+                let [from, to, len, modulus, seed] = HASH_ATTRIBUTES.map(number);
+                Some(Expr::Hash { from: from?, len: len?, seed: seed?, modulus: modulus?, to: to? })
             }
             b"byteorder" => match BYTEORDER_ATTRIBUTES.map(number) {
                 [Some(reg), Some(to), Some(HOST_TO_NETWORK), Some(4), Some(4)] if reg == to => {
@@ -306,17 +313,17 @@ impl Snapshot {
     /// Resolves a set name to either a named set of the table or an anonymous set of the rule.
     fn set_ref(&self, of: &CStr, rule: &mut KernelRule) -> SetRef {
         let named = name(of);
-        let Some(set) = self.sets.get(&named).filter(|set| set.is_own()) else {
+        let Some(set) = self.sets.get(&named).filter(|set| set.is_anonymous()) else {
             return SetRef::Named(named);
         };
         let key = match (set.is_map(), set.data_type) {
-            (false, _) => OwnKey::Addresses,
-            (_, datatype::VERDICT) => OwnKey::Chains,
-            _ => OwnKey::Places,
+            (false, _) => AnonymousKey::Addresses,
+            (_, datatype::VERDICT) => AnonymousKey::Chains,
+            _ => AnonymousKey::Destinations,
         };
-        rule.rule.sets.push(OwnSet { key, elements: Vec::new() });
-        rule.own.push(named);
-        SetRef::Own(rule.own.len() - 1)
+        rule.rule.sets.push(AnonymousSet { key, elements: Vec::new() });
+        rule.anonymous_sets.push(named);
+        SetRef::Anonymous(rule.anonymous_sets.len() - 1)
     }
 }
 
@@ -324,7 +331,7 @@ fn value(data: &IterableDataAttrs<'_>) -> Decoded<Bytes> {
     data.get_value().map(Into::into)
 }
 
-fn jump(verdict: &IterableVerdictAttrs<'_>) -> Decoded<RawVerdict> {
+fn decode_verdict(verdict: &IterableVerdictAttrs<'_>) -> Decoded<RawVerdict> {
     let chain = || verdict.get_chain().map(name);
     Ok(match verdict.get_code()?.cast_signed() {
         DROP => RawVerdict::Drop,

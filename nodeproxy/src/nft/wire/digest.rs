@@ -8,7 +8,7 @@ use ring::digest::{Context, SHA256};
 
 use super::{
     elements::{Raw, RawVerdict},
-    expr::{LoweredRule, OwnKey},
+    expr::{AnonymousKey, LoweredRule},
 };
 
 /// The length of a digest in bytes. It is long enough that two rules of a table never collide by chance.
@@ -22,24 +22,24 @@ pub(super) fn digest(rule: &LoweredRule) -> Option<[u8; LENGTH]> {
     let mut context = Context::new(&SHA256);
     for set in &rule.sets {
         let kind = match set.key {
-            OwnKey::Places => 0,
-            OwnKey::Chains => 1,
-            OwnKey::Addresses => 2,
+            AnonymousKey::Destinations => 0,
+            AnonymousKey::Chains => 1,
+            AnonymousKey::Addresses => 2,
         };
         context.update(&[kind]);
-        part(&mut context, &set.elements.len().to_be_bytes());
+        hash_with_length(&mut context, &set.elements.len().to_be_bytes());
         for element in &set.elements {
-            add(&mut context, element);
+            hash_element(&mut context, element);
         }
     }
     context.finish().as_ref().get(..LENGTH)?.try_into().ok()
 }
 
-fn add(context: &mut Context, element: &Raw) {
-    part(context, &element.key);
-    part(context, &[u8::from(element.ends)]);
-    part(context, element.data.as_deref().unwrap_or_default());
-    let (kind, chain) = match &element.jump {
+fn hash_element(context: &mut Context, element: &Raw) {
+    hash_with_length(context, &element.key);
+    hash_with_length(context, &[u8::from(element.is_range_end)]);
+    hash_with_length(context, element.data.as_deref().unwrap_or_default());
+    let (kind, chain) = match &element.map_verdict {
         None => (0, None),
         Some(RawVerdict::Drop) => (1, None),
         Some(RawVerdict::Jump(chain)) => (2, Some(chain)),
@@ -47,11 +47,11 @@ fn add(context: &mut Context, element: &Raw) {
         Some(RawVerdict::Other(_)) => (4, None),
     };
     context.update(&[kind]);
-    part(context, chain.map_or(&[], |chain| chain.as_bytes()));
+    hash_with_length(context, chain.map_or(&[], |chain| chain.as_bytes()));
 }
 
 /// Hashes the length and then the bytes, so that the boundaries between parts are unambiguous.
-fn part(context: &mut Context, bytes: &[u8]) {
+fn hash_with_length(context: &mut Context, bytes: &[u8]) {
     context.update(&bytes.len().to_be_bytes());
     context.update(bytes);
 }
@@ -70,7 +70,7 @@ mod tests {
         scheduler::Scheduler,
     };
 
-    fn of(nets: &[&str]) -> Option<[u8; LENGTH]> {
+    fn digest_of_networks(nets: &[&str]) -> Option<[u8; LENGTH]> {
         let nets: Vec<IpNet> = nets.iter().map(|net| net.parse().unwrap()).collect();
         let statement = Statement::AddressIn { side: Side::Source, negated: false, nets };
         digest(&lower(&Rule::new([statement]), Family::V4, Scheduler::Random))
@@ -78,11 +78,11 @@ mod tests {
 
     #[test]
     fn different_set_contents_have_different_digests() {
-        assert_eq!(of(&["10.0.0.0/8"]), None, "one network needs no set");
-        let two = of(&["10.0.0.0/8", "192.168.0.0/16"]);
+        assert_eq!(digest_of_networks(&["10.0.0.0/8"]), None, "one network needs no set");
+        let two = digest_of_networks(&["10.0.0.0/8", "192.168.0.0/16"]);
         assert!(two.is_some());
-        assert_eq!(two, of(&["10.0.0.0/8", "192.168.0.0/16"]));
-        assert_ne!(two, of(&["10.0.0.0/8", "192.168.0.0/17"]));
-        assert_ne!(two, of(&["10.0.0.0/8", "192.168.0.0/16", "172.16.0.0/12"]));
+        assert_eq!(two, digest_of_networks(&["10.0.0.0/8", "192.168.0.0/16"]));
+        assert_ne!(two, digest_of_networks(&["10.0.0.0/8", "192.168.0.0/17"]));
+        assert_ne!(two, digest_of_networks(&["10.0.0.0/8", "192.168.0.0/16", "172.16.0.0/12"]));
     }
 }

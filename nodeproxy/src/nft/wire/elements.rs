@@ -36,11 +36,11 @@ pub(crate) struct Raw {
     /// The element's key.
     pub key: Bytes,
     /// Whether the element marks the exclusive end of a range.
-    pub ends: bool,
+    pub is_range_end: bool,
     /// The value, in a map of values.
     pub data: Option<Bytes>,
     /// The verdict, in a verdict map.
-    pub jump: Option<RawVerdict>,
+    pub map_verdict: Option<RawVerdict>,
     /// The element's comment.
     pub comment: Option<Name>,
 }
@@ -53,7 +53,7 @@ pub(crate) fn address_bytes(ip: IpAddr) -> Bytes {
     }
 }
 
-fn fill(bytes: &mut Bytes) {
+fn pad_to_word(bytes: &mut Bytes) {
     bytes.resize(bytes.len().next_multiple_of(WORD), 0);
 }
 
@@ -61,7 +61,7 @@ fn fill(bytes: &mut Bytes) {
 pub(crate) fn place_bytes(place: Place) -> Bytes {
     let mut bytes = address_bytes(place.ip);
     bytes.extend_from_slice(&place.port.to_be_bytes());
-    fill(&mut bytes);
+    pad_to_word(&mut bytes);
     bytes
 }
 
@@ -93,9 +93,9 @@ pub(crate) fn raw_key(key: Key) -> Bytes {
     }
     if let Some((protocol, port)) = port {
         bytes.push(protocol.number());
-        fill(&mut bytes);
+        pad_to_word(&mut bytes);
         bytes.extend_from_slice(&port.to_be_bytes());
-        fill(&mut bytes);
+        pad_to_word(&mut bytes);
     }
     bytes
 }
@@ -133,11 +133,17 @@ pub(crate) fn key_of(container: Container, bytes: &[u8], family: Family) -> Opti
 
 /// Converts an element of a container to the kernel's representation.
 pub(crate) fn raw_element(element: &Element) -> Raw {
-    let jump = element.verdict.as_ref().map(|verdict| match verdict {
+    let map_verdict = element.verdict.as_ref().map(|verdict| match verdict {
         Verdict::Drop => RawVerdict::Drop,
         Verdict::Goto(chain) => RawVerdict::Goto(chain.clone()),
     });
-    Raw { key: raw_key(element.key), ends: false, data: None, jump, comment: element.comment.clone() }
+    Raw {
+        key: raw_key(element.key),
+        is_range_end: false,
+        data: None,
+        map_verdict,
+        comment: element.comment.clone(),
+    }
 }
 
 /// Encodes networks as ranges, with one element at the start of each range and one just after its end.
@@ -147,13 +153,13 @@ pub(crate) fn intervals(nets: &[IpNet]) -> Vec<Raw> {
     let mut ranges: Vec<(u128, Option<u128>, bool)> = nets
         .iter()
         .map(|net| {
-            let (first, last, most) = match (net.network(), net.broadcast()) {
+            let (first, last, max_address) = match (net.network(), net.broadcast()) {
                 (IpAddr::V4(first), IpAddr::V4(last)) => {
                     (u32::from(first).into(), u32::from(last).into(), u32::MAX.into())
                 }
-                (first, last) => (as_v6(first), as_v6(last), u128::MAX),
+                (first, last) => (address_as_u128(first), address_as_u128(last), u128::MAX),
             };
-            (first, (last != most).then(|| last + 1), net.addr().is_ipv4())
+            (first, (last != max_address).then(|| last + 1), net.addr().is_ipv4())
         })
         .collect();
     ranges.sort_unstable();
@@ -167,27 +173,31 @@ pub(crate) fn intervals(nets: &[IpNet]) -> Vec<Raw> {
         }
     }
     let mut elements = Vec::with_capacity(merged.len() * 2 + 1);
-    let edge = |at: u128, v4: bool, ends: bool| Raw { key: edge_bytes(at, v4), ends, ..Raw::default() };
+    let range_bound = |at: u128, v4: bool, is_range_end: bool| Raw {
+        key: bound_bytes(at, v4),
+        is_range_end,
+        ..Raw::default()
+    };
     if let Some((first, _, v4)) = merged.first()
         && *first != 0
     {
-        elements.push(edge(0, *v4, true));
+        elements.push(range_bound(0, *v4, true));
     }
     for (first, after, v4) in merged {
-        elements.push(edge(first, v4, false));
-        elements.extend(after.map(|after| edge(after, v4, true)));
+        elements.push(range_bound(first, v4, false));
+        elements.extend(after.map(|after| range_bound(after, v4, true)));
     }
     elements
 }
 
-fn as_v6(ip: IpAddr) -> u128 {
+fn address_as_u128(ip: IpAddr) -> u128 {
     match ip {
         IpAddr::V4(ip) => u32::from(ip).into(),
         IpAddr::V6(ip) => ip.into(),
     }
 }
 
-fn edge_bytes(at: u128, v4: bool) -> Bytes {
+fn bound_bytes(at: u128, v4: bool) -> Bytes {
     let bytes = at.to_be_bytes();
     if v4 { bytes[12..].into() } else { bytes[..].into() }
 }
@@ -208,7 +218,7 @@ mod tests {
             .map(|raw| {
                 format!(
                     "{}{}",
-                    if raw.ends { "]" } else { "[" },
+                    if raw.is_range_end { "]" } else { "[" },
                     raw.key.iter().map(ToString::to_string).collect::<Vec<_>>().join(".")
                 )
             })

@@ -13,12 +13,12 @@ use super::super::{
     shared::{AFFINITY_CLIENTS, Field, SharedSet},
     step::Step,
 };
-use super::batch::{APPEND, AnonymousSetNames, Batch, CREATE, EXCLUSIVE, Kind, OwnRef};
+use super::batch::{APPEND, AnonymousSetNames, AnonymousSetRef, Batch, CREATE, EXCLUSIVE, Kind};
 use super::digest::digest;
 use super::elements::{Raw, raw_element};
-use super::expr::{LoweredRule, OwnKey, OwnSet, family_number, lower, lower_terms};
-use super::instructions::{push_expr, push_jump};
-use super::shared::{raw_entry, typeof_note};
+use super::expr::{AnonymousKey, AnonymousSet, LoweredRule, family_number, lower, lower_terms};
+use super::instructions::{push_expr, push_verdict};
+use super::shared::{raw_entry, typeof_user_data};
 use crate::{names::TABLE_COMMENT, scheduler::Scheduler};
 
 /// An element list ends once it has this many bytes. An attribute's length has 16 bits, and an element takes less than 1 KiB.
@@ -68,7 +68,7 @@ pub(super) mod note {
 }
 
 const ACCEPT: u32 = 1;
-const RANGE_ENDS: u32 = 1;
+const INTERVAL_END: u32 = 1;
 
 /// Returns the messages of the steps, and for each message the index of its step.
 pub(crate) fn encode(
@@ -101,7 +101,7 @@ fn batch_of<'a>(
         done += run.len();
         match (&run[0], element_target(&run[0])) {
             (_, Some((kind, set))) => {
-                element_lists(&mut batch, kind, In::Named(set), run.iter().filter_map(element_of));
+                element_lists(&mut batch, kind, TargetSet::Named(set), run.iter().filter_map(element_of));
             }
             (Step::Op(op), _) => add_op(&mut batch, op, family),
             (Step::AddSet(set), _) => add_shared_set(&mut batch, *set, family),
@@ -146,7 +146,7 @@ fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
             PushTableAttrs::new(buffer)
                 .push_name_bytes(table)
                 .push_flags(0)
-                .push_userdata(&text_note(note::COMMENT, TABLE_COMMENT));
+                .push_userdata(&text_user_data(note::COMMENT, TABLE_COMMENT));
         }),
         Op::DeleteTable => batch.add(Kind::DeleteTable, 0, |buffer| {
             PushTableAttrs::new(buffer).push_name_bytes(table);
@@ -172,7 +172,7 @@ fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
 }
 
 /// Encodes a user data entry with a NUL-terminated text, as the `nft` tool expects it.
-fn text_note(kind: u8, text: &str) -> Vec<u8> {
+fn text_user_data(kind: u8, text: &str) -> Vec<u8> {
     let text = &text.as_bytes()[..text.len().min(usize::from(u8::MAX) - 1)];
     let length = u8::try_from(text.len() + 1).unwrap_or(u8::MAX);
     let mut bytes = vec![kind, length];
@@ -181,7 +181,7 @@ fn text_note(kind: u8, text: &str) -> Vec<u8> {
     bytes
 }
 
-fn order_note(kind: u8, order: u32) -> Vec<u8> {
+fn byte_order_user_data(kind: u8, order: u32) -> Vec<u8> {
     let mut bytes = vec![kind, 4];
     bytes.extend_from_slice(&order.to_ne_bytes());
     bytes
@@ -228,16 +228,16 @@ fn add_shared_set(batch: &mut Batch<'_>, set: SharedSet, family: Family) {
             .push_key_type(kind)
             .push_key_len(length)
             .push_id(id.to_be());
-        let mut notes = typeof_note(note::KEY_TYPEOF, set.key(), family);
+        let mut user_data = typeof_user_data(note::KEY_TYPEOF, set.key(), family);
         if let Some(value) = set.value() {
             let (kind, length) = fields_type(value, family);
             attrs = attrs.push_flags(set_flag::MAP).push_data_type(kind).push_data_len(length);
-            notes.extend(typeof_note(note::DATA_TYPEOF, value, family));
+            user_data.extend(typeof_user_data(note::DATA_TYPEOF, value, family));
         } else if set == SharedSet::Affinity {
             attrs = attrs.push_flags(set_flag::TIMEOUT | set_flag::EVAL);
             attrs = attrs.nested_desc().push_size(AFFINITY_CLIENTS).end_nested();
         }
-        attrs.push_userdata(&notes);
+        attrs.push_userdata(&user_data);
     });
 }
 
@@ -254,9 +254,9 @@ fn add_container(batch: &mut Batch<'_>, container: Container, family: Family) {
         if container.is_map() {
             set = set.push_data_type(datatype::VERDICT).push_data_len(0);
         }
-        let mut notes = order_note(note::KEY_BYTE_ORDER, note::NETWORK);
-        notes.extend(text_note(note::SET_COMMENT, container.comment()));
-        set.push_id(id.to_be()).push_userdata(&notes);
+        let mut user_data = byte_order_user_data(note::KEY_BYTE_ORDER, note::NETWORK);
+        user_data.extend(text_user_data(note::SET_COMMENT, container.comment()));
+        set.push_id(id.to_be()).push_userdata(&user_data);
     });
 }
 
@@ -272,7 +272,7 @@ fn add_affinity(batch: &mut Batch<'_>, set: &AffinitySet, family: Family) {
             .push_key_len(length)
             .push_id(id.to_be())
             .push_timeout((u64::from(set.timeout) * 1000).to_be())
-            .push_userdata(&order_note(note::KEY_BYTE_ORDER, note::NETWORK));
+            .push_userdata(&byte_order_user_data(note::KEY_BYTE_ORDER, note::NETWORK));
     });
 }
 
@@ -290,79 +290,96 @@ fn add_chain(batch: &mut Batch<'_>, chain: &Chain) {
             attrs = attrs.push_policy(ACCEPT).push_type_bytes(kind.as_bytes());
         }
         if let Some(comment) = chain.comment {
-            attrs.push_userdata(&text_note(note::COMMENT, comment));
+            attrs.push_userdata(&text_user_data(note::COMMENT, comment));
         }
     });
 }
 
 fn add_rule(batch: &mut Batch<'_>, chain: &str, lowered: &LoweredRule, family: Family) {
-    let own: Vec<OwnRef> = lowered.sets.iter().map(|set| add_own_set(batch, set, family)).collect();
+    let set_refs: Vec<AnonymousSetRef> =
+        lowered.sets.iter().map(|set| add_anonymous_set(batch, set, family)).collect();
     let table = batch.table;
-    batch.add(Kind::NewRule, CREATE | APPEND, |buffer| rule_body(buffer, table, chain, lowered, &own));
+    batch.add(Kind::NewRule, CREATE | APPEND, |buffer| rule_body(buffer, table, chain, lowered, &set_refs));
 }
 
-fn rule_body(buffer: &mut Vec<u8>, table: &[u8], chain: &str, rule: &LoweredRule, own: &[OwnRef]) {
+fn rule_body(
+    buffer: &mut Vec<u8>,
+    table: &[u8],
+    chain: &str,
+    rule: &LoweredRule,
+    anonymous_sets: &[AnonymousSetRef],
+) {
     let mut exprs = PushRuleAttrs::new(buffer)
         .push_table_bytes(table)
         .push_chain_bytes(chain.as_bytes())
         .nested_expressions();
     for expr in &rule.exprs {
-        exprs = push_expr(exprs, expr, own);
+        exprs = push_expr(exprs, expr, anonymous_sets);
     }
     let attrs = exprs.end_nested();
-    let mut notes = rule.comment.as_deref().map(|text| text_note(note::COMMENT, text)).unwrap_or_default();
+    let mut user_data =
+        rule.comment.as_deref().map(|text| text_user_data(note::COMMENT, text)).unwrap_or_default();
     if let Some(digest) = digest(rule) {
-        notes.extend([note::DIGEST, u8::try_from(digest.len()).unwrap_or(0)]);
-        notes.extend_from_slice(&digest);
+        user_data.extend([note::DIGEST, u8::try_from(digest.len()).unwrap_or(0)]);
+        user_data.extend_from_slice(&digest);
     }
-    if !notes.is_empty() {
-        attrs.push_userdata(&notes);
+    if !user_data.is_empty() {
+        attrs.push_userdata(&user_data);
     }
 }
 
-fn add_own_set(batch: &mut Batch<'_>, set: &OwnSet, family: Family) -> OwnRef {
-    let (made, table) = (batch.own_set(), batch.table);
+fn add_anonymous_set(batch: &mut Batch<'_>, set: &AnonymousSet, family: Family) -> AnonymousSetRef {
+    let (created, table) = (batch.allocate_anonymous_set(), batch.table);
     let (address, length) = key_type(KeyShape::Address, family);
-    let has_ranges = set.elements.last().is_some_and(|element| element.ends);
-    let own = set_flag::ANONYMOUS | set_flag::CONSTANT | if has_ranges { set_flag::INTERVAL } else { 0 };
+    let has_ranges = set.elements.last().is_some_and(|element| element.is_range_end);
+    let base_flags =
+        set_flag::ANONYMOUS | set_flag::CONSTANT | if has_ranges { set_flag::INTERVAL } else { 0 };
     batch.add(Kind::NewSet, CREATE | EXCLUSIVE, |buffer| {
-        let attrs = PushSetAttrs::new(buffer).push_table_bytes(table).push_name_bytes(made.name.as_bytes());
+        let attrs =
+            PushSetAttrs::new(buffer).push_table_bytes(table).push_name_bytes(created.name.as_bytes());
         let index = |attrs: PushSetAttrs<_>| {
-            attrs.push_flags(own | set_flag::MAP).push_key_type(datatype::INTEGER).push_key_len(4)
+            attrs.push_flags(base_flags | set_flag::MAP).push_key_type(datatype::INTEGER).push_key_len(4)
         };
         let (attrs, order) = match set.key {
-            OwnKey::Addresses => {
-                let attrs = attrs.push_flags(own | set_flag::INTERVAL);
+            AnonymousKey::Addresses => {
+                let attrs = attrs.push_flags(base_flags | set_flag::INTERVAL);
                 (attrs.push_key_type(address).push_key_len(length), note::NETWORK)
             }
-            OwnKey::Chains => (index(attrs).push_data_type(datatype::VERDICT).push_data_len(0), note::HOST),
-            OwnKey::Places => {
+            AnonymousKey::Chains => {
+                (index(attrs).push_data_type(datatype::VERDICT).push_data_len(0), note::HOST)
+            }
+            AnonymousKey::Destinations => {
                 let kind = address << datatype::BITS | datatype::SERVICE;
                 (index(attrs).push_data_type(kind).push_data_len(length + 4), note::HOST)
             }
         };
-        let mut notes = order_note(note::KEY_BYTE_ORDER, order);
-        if set.key != OwnKey::Addresses {
-            notes.extend(order_note(note::DATA_BYTE_ORDER, 0));
+        let mut user_data = byte_order_user_data(note::KEY_BYTE_ORDER, order);
+        if set.key != AnonymousKey::Addresses {
+            user_data.extend(byte_order_user_data(note::DATA_BYTE_ORDER, 0));
         }
         let size = u32::try_from(set.elements.len()).unwrap_or(u32::MAX);
-        attrs.push_id(made.id.to_be()).nested_desc().push_size(size).end_nested().push_userdata(&notes);
+        attrs
+            .push_id(created.id.to_be())
+            .nested_desc()
+            .push_size(size)
+            .end_nested()
+            .push_userdata(&user_data);
     });
-    element_lists(batch, Kind::NewElement, In::Made(made.id), set.elements.iter().cloned());
-    made
+    element_lists(batch, Kind::NewElement, TargetSet::Created(created.id), set.elements.iter().cloned());
+    created
 }
 
 /// Identifies the set that a list of elements belongs to.
 #[derive(Clone, Copy)]
-enum In<'a> {
+enum TargetSet<'a> {
     Named(&'a str),
     /// The ID of a set that was created in this transaction. The set's name is omitted, because the kernel would first search all sets for
     /// that name.
-    Made(u32),
+    Created(u32),
 }
 
 /// Adds as many messages as the elements need.
-fn element_lists(batch: &mut Batch<'_>, kind: Kind, set: In<'_>, elements: impl Iterator<Item = Raw>) {
+fn element_lists(batch: &mut Batch<'_>, kind: Kind, set: TargetSet<'_>, elements: impl Iterator<Item = Raw>) {
     let flags = if kind == Kind::NewElement { CREATE } else { 0 };
     let (mut elements, table) = (elements.peekable(), batch.table);
     while elements.peek().is_some() {
@@ -371,12 +388,17 @@ fn element_lists(batch: &mut Batch<'_>, kind: Kind, set: In<'_>, elements: impl 
 }
 
 /// Encodes elements from the iterator until the list is full.
-fn element_list(buffer: &mut Vec<u8>, table: &[u8], set: In<'_>, elements: &mut impl Iterator<Item = Raw>) {
+fn element_list(
+    buffer: &mut Vec<u8>,
+    table: &[u8],
+    set: TargetSet<'_>,
+    elements: &mut impl Iterator<Item = Raw>,
+) {
     let full = buffer.len() + LIST_BYTES;
     let attrs = PushSetelemListAttrs::new(buffer).push_table_bytes(table);
     let attrs = match set {
-        In::Named(name) => attrs.push_set_bytes(name.as_bytes()),
-        In::Made(id) => attrs.push_set_id(id.to_be()),
+        TargetSet::Named(name) => attrs.push_set_bytes(name.as_bytes()),
+        TargetSet::Created(id) => attrs.push_set_id(id.to_be()),
     };
     let mut list = attrs.nested_elements();
     while list.as_vec_mut().len() < full
@@ -387,18 +409,18 @@ fn element_list(buffer: &mut Vec<u8>, table: &[u8], set: In<'_>, elements: &mut 
 }
 
 fn push_element<P: Pusher>(mut attrs: PushSetelemAttrs<P>, raw: &Raw) -> PushSetelemAttrs<P> {
-    if raw.ends {
-        attrs = attrs.push_flags(&RANGE_ENDS.to_be_bytes());
+    if raw.is_range_end {
+        attrs = attrs.push_flags(&INTERVAL_END.to_be_bytes());
     }
     attrs = attrs.nested_key().push_value(&raw.key).end_nested();
     if let Some(data) = &raw.data {
         attrs = attrs.nested_data().push_value(data).end_nested();
     }
-    if let Some(jump) = &raw.jump {
-        attrs = push_jump(attrs.nested_data(), jump).end_nested();
+    if let Some(map_verdict) = &raw.map_verdict {
+        attrs = push_verdict(attrs.nested_data(), map_verdict).end_nested();
     }
     if let Some(comment) = &raw.comment {
-        attrs = attrs.push_userdata(&text_note(note::COMMENT, comment));
+        attrs = attrs.push_userdata(&text_user_data(note::COMMENT, comment));
     }
     attrs
 }

@@ -61,7 +61,7 @@ pub(crate) enum SetRef {
     /// A named set of the table.
     Named(Name),
     /// An anonymous set of the rule, by its index in [`LoweredRule::sets`].
-    Own(usize),
+    Anonymous(usize),
 }
 
 /// An nftables instruction, which the kernel calls an expression.
@@ -81,12 +81,12 @@ pub(crate) enum Expr {
     Ct { key: u32, to: u32 },
     /// Loads the type of an address from the routing table. `flags` is 1 for the source and 2 for the destination (`NFTA_FIB_F_*`).
     Fib { flags: u32, to: u32 },
-    /// Loads `offset` plus a random number below `below`.
-    Numgen { below: u32, offset: u32, to: u32 },
-    /// Loads the next value of a counter that wraps at `below`.
-    Counter { below: u32, to: u32 },
-    /// Loads a hash of `len` bytes, scaled to be below `below`.
-    Hash { from: u32, len: u32, seed: u32, below: u32, to: u32 },
+    /// Loads `offset` plus a random number below `modulus`.
+    Numgen { modulus: u32, offset: u32, to: u32 },
+    /// Loads the next value of a counter that wraps at `modulus`.
+    Counter { modulus: u32, to: u32 },
+    /// Loads a hash of `len` bytes, scaled to the range `0..modulus`.
+    Hash { from: u32, len: u32, seed: u32, modulus: u32, to: u32 },
     /// Converts a number of four bytes to network byte order, in place.
     ToNetworkOrder { reg: u32 },
     /// Looks up a key in a set. For a map, `to` is the register that receives the value.
@@ -111,18 +111,18 @@ pub(crate) enum Expr {
 
 /// An anonymous set, which belongs to one rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct OwnSet {
+pub(crate) struct AnonymousSet {
     /// The kind of set.
-    pub key: OwnKey,
+    pub key: AnonymousKey,
     /// The elements, sorted by key.
     pub elements: Vec<Raw>,
 }
 
 /// The kind of a rule's anonymous set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OwnKey {
+pub(crate) enum AnonymousKey {
     /// A map from a number to an endpoint.
-    Places,
+    Destinations,
     /// A map from a number to a chain.
     Chains,
     /// A set of address ranges.
@@ -135,7 +135,7 @@ pub(crate) struct LoweredRule {
     /// The instructions.
     pub exprs: Vec<Expr>,
     /// The rule's anonymous sets.
-    pub sets: Vec<OwnSet>,
+    pub sets: Vec<AnonymousSet>,
     /// The rule's comment.
     pub comment: Option<String>,
 }
@@ -205,9 +205,9 @@ impl Lowering {
         self.rule.exprs.push(expr);
     }
 
-    fn own(&mut self, key: OwnKey, elements: Vec<Raw>) -> SetRef {
-        self.rule.sets.push(OwnSet { key, elements });
-        SetRef::Own(self.rule.sets.len() - 1)
+    fn add_anonymous_set(&mut self, key: AnonymousKey, elements: Vec<Raw>) -> SetRef {
+        self.rule.sets.push(AnonymousSet { key, elements });
+        SetRef::Anonymous(self.rule.sets.len() - 1)
     }
 
     fn term(&mut self, term: &Term) {
@@ -216,7 +216,7 @@ impl Lowering {
             Term::FrontendIn(set) => self.in_shared_set(set, 0),
             Term::SizeIs(list, slots) => self.in_shared_set(SharedSet::Sizes(list), slots),
             Term::IsClient(id) => self.in_shared_set(SharedSet::Affinity, id),
-            Term::Draw(list, slots) => {
+            Term::SlotChoice(list, slots) => {
                 let map = self.shared_key(SharedSet::Endpoints(list), slots, 0);
                 self.nat_by_map(SetRef::Named(map));
             }
@@ -224,8 +224,8 @@ impl Lowering {
                 let set = self.shared_key(SharedSet::Affinity, 1, id);
                 self.push(Expr::Update { set, from: REG1, timeout_ms: u64::from(timeout) * 1000 });
             }
-            Term::OneIn(below) => {
-                self.push(Expr::Numgen { below, offset: 0, to: REG1 });
+            Term::OneIn(modulus) => {
+                self.push(Expr::Numgen { modulus, offset: 0, to: REG1 });
                 self.push(Expr::Cmp { from: REG1, differs: false, with: index_key(0) });
             }
             Term::RedirectPing => {
@@ -247,7 +247,7 @@ impl Lowering {
     }
 
     /// Loads a key of `set`, and returns the set's name.
-    fn shared_key(&mut self, set: SharedSet, below: u32, offset: u32) -> Name {
+    fn shared_key(&mut self, set: SharedSet, modulus: u32, offset: u32) -> Name {
         let mut word = 0;
         for field in set.key() {
             let to = register(word);
@@ -256,7 +256,7 @@ impl Lowering {
                 Field::Destination => word += self.address(Side::Destination, word) - 1,
                 Field::Protocol => self.push(Expr::Meta { key: meta::L4PROTO, to }),
                 Field::Port => self.push(Expr::Payload { header: Header::Transport, offset: 2, len: 2, to }),
-                Field::Number => self.push(Expr::Numgen { below, offset, to }),
+                Field::Number => self.push(Expr::Numgen { modulus, offset, to }),
             }
             word += 1;
         }
@@ -323,11 +323,11 @@ impl Lowering {
             }
             Statement::SendToOneOf(places) => self.send_to_one_of(places),
             Statement::GotoOneOf(chains) => {
-                let elements = self.draw(&self.scheduler.chain_slots(chains), |chain| Raw {
-                    jump: Some(RawVerdict::Goto(chain.clone())),
+                let elements = self.choose_slot(&self.scheduler.chain_slots(chains), |chain| Raw {
+                    map_verdict: Some(RawVerdict::Goto(chain.clone())),
                     ..Raw::default()
                 });
-                let set = self.own(OwnKey::Chains, elements);
+                let set = self.add_anonymous_set(AnonymousKey::Chains, elements);
                 self.lookup(set, Some(VERDICT));
             }
             Statement::SendTo(place) => {
@@ -353,15 +353,15 @@ impl Lowering {
     }
 
     /// Adds the instructions that choose a slot number with the scheduler, and returns the elements of the map from that number to `value`.
-    fn draw<T>(&mut self, slots: &Slots<'_, T>, value: impl Fn(&T) -> Raw) -> Vec<Raw> {
-        let below = slots.modulus();
+    fn choose_slot<T>(&mut self, slots: &Slots<'_, T>, value: impl Fn(&T) -> Raw) -> Vec<Raw> {
+        let modulus = slots.modulus();
         match self.scheduler {
-            Scheduler::Random => self.push(Expr::Numgen { below, offset: 0, to: REG1 }),
-            Scheduler::RoundRobin => self.push(Expr::Counter { below, to: REG1 }),
+            Scheduler::Random => self.push(Expr::Numgen { modulus, offset: 0, to: REG1 }),
+            Scheduler::RoundRobin => self.push(Expr::Counter { modulus, to: REG1 }),
             Scheduler::SourceHash => {
                 let (from, (offset, len)) = (REG1 + 1, address_at(self.family, Side::Source));
                 self.push(Expr::Payload { header: Header::Network, offset, len, to: from });
-                self.push(Expr::Hash { from, len, seed: SEED, below, to: REG1 });
+                self.push(Expr::Hash { from, len, seed: SEED, modulus, to: REG1 });
             }
         }
         let elements = |key: fn(u32) -> Bytes| {
@@ -378,16 +378,16 @@ impl Lowering {
         self.push(Expr::ToNetworkOrder { reg: REG1 });
         let bound = |number: u32| Bytes::from(&number.to_be_bytes()[..]);
         let mut ranges = elements(bound);
-        ranges.push(Raw { key: bound(below), ends: true, ..Raw::default() });
+        ranges.push(Raw { key: bound(modulus), is_range_end: true, ..Raw::default() });
         ranges
     }
 
     fn send_to_one_of(&mut self, places: &[Place]) {
-        let elements = self.draw(&self.scheduler.endpoint_slots(places), |place| Raw {
+        let elements = self.choose_slot(&self.scheduler.endpoint_slots(places), |place| Raw {
             data: Some(place_bytes(*place)),
             ..Raw::default()
         });
-        let set = self.own(OwnKey::Places, elements);
+        let set = self.add_anonymous_set(AnonymousKey::Destinations, elements);
         self.nat_by_map(set);
     }
 
@@ -435,7 +435,7 @@ impl Lowering {
     fn address_in(&mut self, side: Side, negated: bool, nets: &[IpNet]) {
         let [net] = nets else {
             self.address(side, 0);
-            let set = self.own(OwnKey::Addresses, intervals(nets));
+            let set = self.add_anonymous_set(AnonymousKey::Addresses, intervals(nets));
             self.push(Expr::Lookup { from: REG1, set, to: None, absent: negated });
             return;
         };

@@ -7,7 +7,7 @@ use netlink_bindings::{
 };
 
 use super::{
-    batch::OwnRef,
+    batch::AnonymousSetRef,
     elements::RawVerdict,
     expr::{Expr, SetRef, VERDICT},
 };
@@ -41,8 +41,8 @@ pub(super) const JUMP: i32 = -3;
 pub(super) const GOTO: i32 = -4;
 const ABSENT: u32 = 1;
 
-pub(super) fn push_jump<P: Pusher>(data: PushDataAttrs<P>, jump: &RawVerdict) -> PushDataAttrs<P> {
-    let (code, chain) = match jump {
+pub(super) fn push_verdict<P: Pusher>(data: PushDataAttrs<P>, raw_verdict: &RawVerdict) -> PushDataAttrs<P> {
+    let (code, chain) = match raw_verdict {
         RawVerdict::Drop => (DROP, None),
         RawVerdict::Jump(chain) => (JUMP, Some(chain)),
         RawVerdict::Goto(chain) => (GOTO, Some(chain)),
@@ -58,7 +58,7 @@ pub(super) fn push_jump<P: Pusher>(data: PushDataAttrs<P>, jump: &RawVerdict) ->
 pub(super) fn push_expr<P: Pusher>(
     list: PushExprListAttrs<P>,
     expr: &Expr,
-    own: &[OwnRef],
+    anonymous_sets: &[AnonymousSetRef],
 ) -> PushExprListAttrs<P> {
     let elem = list.nested_elem();
     match expr {
@@ -85,21 +85,21 @@ pub(super) fn push_expr<P: Pusher>(
             let attrs = elem.nested_data_fib().push_flags(*flags).push_result(kind_of_address);
             attrs.push_dreg(*to).end_nested()
         }
-        Expr::Numgen { below, offset, to } => {
-            let attrs = elem.nested_data_numgen().push_dreg(to.to_be()).push_modulus(*below);
+        Expr::Numgen { modulus, offset, to } => {
+            let attrs = elem.nested_data_numgen().push_dreg(to.to_be()).push_modulus(*modulus);
             attrs.push_type(RANDOM).push_offset(*offset).end_nested()
         }
-        Expr::Counter { below, to } => {
-            let attrs = elem.nested_data_numgen().push_dreg(to.to_be()).push_modulus(*below);
+        Expr::Counter { modulus, to } => {
+            let attrs = elem.nested_data_numgen().push_dreg(to.to_be()).push_modulus(*modulus);
             attrs.push_type(INCREMENTAL).end_nested()
         }
         Expr::Immediate { to, value } => {
             let attrs = elem.nested_data_immediate().push_dreg(*to);
             attrs.nested_data().push_value(value).end_nested().end_nested()
         }
-        Expr::Verdict(jump) => {
+        Expr::Verdict(raw_verdict) => {
             let attrs = elem.nested_data_immediate().push_dreg(VERDICT);
-            push_jump(attrs.nested_data(), jump).end_nested().end_nested()
+            push_verdict(attrs.nested_data(), raw_verdict).end_nested().end_nested()
         }
         Expr::Nat { family, address, port } => {
             let attrs = elem.nested_data_nat().push_type(DESTINATION).push_family(*family);
@@ -113,7 +113,7 @@ pub(super) fn push_expr<P: Pusher>(
         | Expr::Masquerade
         | Expr::Update { .. }
         | Expr::Unknown(_) => {
-            return encode_manually(elem, expr, own).end_nested();
+            return encode_manually(elem, expr, anonymous_sets).end_nested();
         }
     }
     .end_nested()
@@ -121,40 +121,46 @@ pub(super) fn push_expr<P: Pusher>(
 
 /// Encodes the instructions that the netlink specifications do not describe yet, and `lookup`, whose attributes have wrong numbers in the
 /// specifications.
-fn encode_manually<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef]) -> PushExprAttrs<P> {
+fn encode_manually<P: Pusher>(
+    elem: PushExprAttrs<P>,
+    expr: &Expr,
+    anonymous_sets: &[AnonymousSetRef],
+) -> PushExprAttrs<P> {
     match expr {
-        Expr::Lookup { from, set, to, absent } => raw(elem, b"lookup", |buffer| {
+        Expr::Lookup { from, set, to, absent } => push_raw_expr(elem, b"lookup", |buffer| {
             match set {
-                SetRef::Named(name) => string(buffer, LOOKUP_SET, name.as_bytes()),
-                SetRef::Own(at) => {
-                    if let Some(made) = own.get(*at) {
-                        string(buffer, LOOKUP_SET, made.name.as_bytes());
-                        number(buffer, LOOKUP_SET_ID, made.id);
+                SetRef::Named(name) => push_string(buffer, LOOKUP_SET, name.as_bytes()),
+                SetRef::Anonymous(at) => {
+                    if let Some(created) = anonymous_sets.get(*at) {
+                        push_string(buffer, LOOKUP_SET, created.name.as_bytes());
+                        push_number(buffer, LOOKUP_SET_ID, created.id);
                     }
                 }
             }
-            number(buffer, LOOKUP_FROM, *from);
+            push_number(buffer, LOOKUP_FROM, *from);
             if let Some(to) = to {
-                number(buffer, LOOKUP_TO, *to);
+                push_number(buffer, LOOKUP_TO, *to);
             }
-            number(buffer, LOOKUP_FLAGS, if *absent { ABSENT } else { 0 });
+            push_number(buffer, LOOKUP_FLAGS, if *absent { ABSENT } else { 0 });
         }),
-        Expr::Hash { from, len, seed, below, to } => raw(elem, b"hash", |buffer| {
-            for (kind, value) in HASH_ATTRIBUTES.into_iter().zip([from, to, len, below, seed]) {
-                number(buffer, kind, *value);
+        Expr::Hash { from, len, seed, modulus, to } => push_raw_expr(elem, b"hash", |buffer| {
+            for (kind, value) in HASH_ATTRIBUTES.into_iter().zip([from, to, len, modulus, seed]) {
+                push_number(buffer, kind, *value);
             }
         }),
-        Expr::ToNetworkOrder { reg } => raw(elem, b"byteorder", |buffer| {
+        Expr::ToNetworkOrder { reg } => push_raw_expr(elem, b"byteorder", |buffer| {
             for (kind, value) in BYTEORDER_ATTRIBUTES.into_iter().zip([*reg, *reg, HOST_TO_NETWORK, 4, 4]) {
-                number(buffer, kind, value);
+                push_number(buffer, kind, value);
             }
         }),
-        Expr::Redirect => raw(elem, b"redir", |_| {}),
-        Expr::Masquerade => raw(elem, b"masq", |buffer| number(buffer, MASQ_FLAGS, FULLY_RANDOM)),
-        Expr::Update { set, from, timeout_ms } => raw(elem, b"dynset", |buffer| {
-            string(buffer, DYNSET_SET, set.as_bytes());
-            number(buffer, DYNSET_OPERATION, UPDATE);
-            number(buffer, DYNSET_KEY, *from);
+        Expr::Redirect => push_raw_expr(elem, b"redir", |_| {}),
+        Expr::Masquerade => {
+            push_raw_expr(elem, b"masq", |buffer| push_number(buffer, MASQ_FLAGS, FULLY_RANDOM))
+        }
+        Expr::Update { set, from, timeout_ms } => push_raw_expr(elem, b"dynset", |buffer| {
+            push_string(buffer, DYNSET_SET, set.as_bytes());
+            push_number(buffer, DYNSET_OPERATION, UPDATE);
+            push_number(buffer, DYNSET_KEY, *from);
             if *timeout_ms != 0 {
                 push_header(buffer, DYNSET_TIMEOUT, 8);
                 buffer.extend_from_slice(&timeout_ms.to_be_bytes());
@@ -164,7 +170,11 @@ fn encode_manually<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef
     }
 }
 
-fn raw<P: Pusher>(elem: PushExprAttrs<P>, name: &[u8], body: impl FnOnce(&mut Vec<u8>)) -> PushExprAttrs<P> {
+fn push_raw_expr<P: Pusher>(
+    elem: PushExprAttrs<P>,
+    name: &[u8],
+    body: impl FnOnce(&mut Vec<u8>),
+) -> PushExprAttrs<P> {
     let data = 2;
     let mut elem = elem.push_name_bytes(name);
     let start = push_nested_header(elem.as_vec_mut(), data);
@@ -173,13 +183,13 @@ fn raw<P: Pusher>(elem: PushExprAttrs<P>, name: &[u8], body: impl FnOnce(&mut Ve
     elem
 }
 
-fn string(buffer: &mut Vec<u8>, kind: u16, text: &[u8]) {
+fn push_string(buffer: &mut Vec<u8>, kind: u16, text: &[u8]) {
     push_header(buffer, kind, u16::try_from(text.len() + 1).unwrap_or(0));
     buffer.extend_from_slice(text);
     buffer.push(0);
 }
 
-fn number(buffer: &mut Vec<u8>, kind: u16, value: u32) {
+fn push_number(buffer: &mut Vec<u8>, kind: u16, value: u32) {
     push_header(buffer, kind, 4);
     buffer.extend_from_slice(&value.to_be_bytes());
 }

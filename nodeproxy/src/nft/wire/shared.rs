@@ -53,12 +53,13 @@ pub(super) fn entry_of(set: SharedSet, raw: &Raw, family: Family) -> Option<(Key
 /// The user data in which `nft` stores a `typeof` declaration. Without this data, `nft` cannot list a key that contains a number.
 ///
 /// The numbers are those that nft 1.0.6 writes. A kernel test compares the listings.
-pub(super) fn typeof_note(kind: u8, fields: &[Field], family: Family) -> Vec<u8> {
+pub(super) fn typeof_user_data(kind: u8, fields: &[Field], family: Family) -> Vec<u8> {
     const PAYLOAD: u32 = 7;
     const META: u32 = 9;
     const CONCAT: u32 = 13;
     const NUMGEN: u32 = 23;
-    let expression = |kind: u32, body: &[u8]| [note(0, &kind.to_ne_bytes()), note(1, body)].concat();
+    let expression =
+        |kind: u32, body: &[u8]| [user_data_entry(0, &kind.to_ne_bytes()), user_data_entry(1, body)].concat();
     let parts = (0..).zip(fields).flat_map(|(index, field)| {
         let (kind, arguments): (u32, &[u32]) = match (field, family) {
             // The arguments are the numbers that `nft` uses for the header and for the field.
@@ -71,13 +72,15 @@ pub(super) fn typeof_note(kind: u8, fields: &[Field], family: Family) -> Vec<u8>
             // The arguments are the mode (random), the modulus and the offset.
             (Field::Number, _) => (NUMGEN, &[1, 1, 0]),
         };
-        let body: Vec<u8> =
-            (0..).zip(arguments).flat_map(|(index, value)| note(index, &value.to_ne_bytes())).collect();
-        note(index, &expression(kind, &body))
+        let body: Vec<u8> = (0..)
+            .zip(arguments)
+            .flat_map(|(index, value)| user_data_entry(index, &value.to_ne_bytes()))
+            .collect();
+        user_data_entry(index, &expression(kind, &body))
     });
-    note(kind, &expression(CONCAT, &parts.collect::<Vec<u8>>()))
+    user_data_entry(kind, &expression(CONCAT, &parts.collect::<Vec<u8>>()))
 }
 
-fn note(kind: u8, value: &[u8]) -> Vec<u8> {
+fn user_data_entry(kind: u8, value: &[u8]) -> Vec<u8> {
     [&[kind, u8::try_from(value.len()).unwrap_or(u8::MAX)], value].concat()
 }

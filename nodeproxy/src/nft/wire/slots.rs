@@ -1,10 +1,10 @@
 //! Reads a large endpoint map of the shared layout by key.
 //!
 //! The kernel walks a set from its start for each 32 KiB page of a dump, so the cost of a dump is quadratic. The size classes show which
-//! keys a rule can draw, and the cost of looking up those keys is linear.
+//! keys a rule can choose, and the cost of looking up those keys is linear.
 //!
 //! Older kernels do not report the number of elements in a set. There, the lookups can miss an element that another program added and that
-//! no rule draws.
+//! no rule chooses.
 
 use netlink_bindings::{
     nftables::{Nfgenmsg, PushSetelemListAttrs},
@@ -46,7 +46,7 @@ struct Slots {
 
 impl Slots {
     /// Whether the proxy could have written these slots: they have no gaps, and are in the smallest class that holds them.
-    fn is_regular(&self) -> bool {
+    fn is_well_formed(&self) -> bool {
         self.filled.last().is_some_and(|(last, _)| {
             *last as usize + 1 == self.filled.len() && (last + 1).next_power_of_two() == self.class
         })
@@ -65,20 +65,22 @@ impl Snapshot {
         family: Family,
         list: List,
     ) -> Result<bool, SocketError> {
-        let (Some(mut all), map) = (self.size_classes(list), SharedSet::Endpoints(list).name()) else {
+        let (Some(mut frontends), map) = (self.size_classes(list), SharedSet::Endpoints(list).name()) else {
             return Ok(false);
         };
-        if all.iter().map(|slots| slots.class as usize).sum::<usize>() < LARGE_MAP
-            || !fill(&mut all, socket, table, map, family)?
+        if frontends.iter().map(|slots| slots.class as usize).sum::<usize>() < LARGE_MAP
+            || !look_up_slots(&mut frontends, socket, table, map, family)?
         {
             return Ok(false);
         }
-        let found: usize = all.iter().map(|slots| slots.filled.len()).sum();
+        let found: usize = frontends.iter().map(|slots| slots.filled.len()).sum();
         let counted = self.sets.get(map).and_then(|set| set.count);
-        if !all.iter().all(Slots::is_regular) || counted.is_some_and(|count| count as usize != found) {
+        if !frontends.iter().all(Slots::is_well_formed)
+            || counted.is_some_and(|count| count as usize != found)
+        {
             return Ok(false);
         }
-        for Slots { frontend, filled, .. } in all {
+        for Slots { frontend, filled, .. } in frontends {
             let slots =
                 filled.into_iter().map(|(slot, endpoint)| Entry::Slot { local: list.local, slot, endpoint });
             self.entries.entry(frontend).or_default().splice(..0, slots);
@@ -88,7 +90,7 @@ impl Snapshot {
 
     /// The frontends that use the endpoint map `list`, with their size classes. `None` if another process has changed their size classes.
     fn size_classes(&self, list: List) -> Option<Vec<Slots>> {
-        let mut all = Vec::new();
+        let mut frontends = Vec::new();
         for (&frontend, entries) in
             self.entries.iter().filter(|(key, _)| FrontendKind::of(**key) == list.kind)
         {
@@ -98,21 +100,21 @@ impl Snapshot {
             });
             match (classes.next(), classes.next()) {
                 (Some(class), None) if class <= LARGEST_CLASS => {
-                    all.push(Slots { frontend, class, filled: Vec::new() });
+                    frontends.push(Slots { frontend, class, filled: Vec::new() });
                 }
                 (None, _) if list.local => {}
                 _ => return None,
             }
         }
-        Some(all)
+        Some(frontends)
     }
 }
 
 /// Looks up every slot, each in its own message, because the kernel aborts a request at the first missing key.
 ///
 /// Returns false if a reply was lost.
-fn fill(
-    all: &mut [Slots],
+fn look_up_slots(
+    frontends: &mut [Slots],
     socket: &mut Socket,
     table: &str,
     map: &str,
@@ -124,7 +126,7 @@ fn fill(
         buffer.clear();
         sent
     };
-    for slots in &*all {
+    for slots in &*frontends {
         let start = request_start(table, map, family, slots.frontend);
         for slot in 0..slots.class {
             if requested > 0 && requested % LOOKUPS_PER_CALL == 0 {
@@ -140,7 +142,7 @@ fn fill(
         return Ok(false);
     }
     let mut replies = replies.into_iter();
-    for slots in all {
+    for slots in frontends {
         slots.filled =
             (0..slots.class).zip(&mut replies).filter_map(|(slot, reply)| Some((slot, reply?))).collect();
     }
@@ -178,9 +180,13 @@ mod tests {
     #[case::flushed(4, &[], false)]
     #[case::gap(4, &[0, 1, 3], false)]
     #[case::half_empty(4, &[0, 1], false)]
-    fn irregular_slots_are_recognised(#[case] class: u32, #[case] slots: &[u32], #[case] regular: bool) {
+    fn slots_are_well_formed_only_without_gaps_and_in_the_smallest_class(
+        #[case] class: u32,
+        #[case] slots: &[u32],
+        #[case] well_formed: bool,
+    ) {
         let filled = slots.iter().map(|slot| (*slot, Place { ip: [10, 0, 0, 1].into(), port: 80 })).collect();
-        assert_eq!(Slots { frontend: FRONTEND, class, filled }.is_regular(), regular);
+        assert_eq!(Slots { frontend: FRONTEND, class, filled }.is_well_formed(), well_formed);
     }
 
     #[rstest]

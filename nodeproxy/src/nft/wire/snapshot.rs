@@ -37,14 +37,14 @@ pub(crate) struct KernelRule {
     /// The instructions, without the elements of the rule's anonymous sets.
     pub(super) rule: LoweredRule,
     /// The names of the rule's anonymous sets.
-    pub own: Vec<Name>,
+    pub anonymous_sets: Vec<Name>,
     /// The digest of those sets, which the proxy stored with the rule.
     pub(super) digest: Option<Vec<u8>>,
 }
 
 impl KernelRule {
-    fn own_elements<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Raw> {
-        self.own.iter().filter_map(|name| snapshot.sets.get(name)).flat_map(|set| &set.elements)
+    fn anonymous_set_elements<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Raw> {
+        self.anonymous_sets.iter().filter_map(|name| snapshot.sets.get(name)).flat_map(|set| &set.elements)
     }
 
     /// The endpoint of a `dnat to ADDRESS:PORT` rule.
@@ -62,7 +62,9 @@ impl KernelRule {
 
     /// The endpoints that the rule itself sends to. Its anonymous sets must have been read.
     pub(crate) fn endpoints<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = Place> {
-        self.own_elements(snapshot).filter_map(|raw| place_of(raw.data.as_ref()?)).chain(self.endpoint())
+        self.anonymous_set_elements(snapshot)
+            .filter_map(|raw| place_of(raw.data.as_ref()?))
+            .chain(self.endpoint())
     }
 
     /// The chains that the rule goes to. Its anonymous sets must have been read.
@@ -71,7 +73,8 @@ impl KernelRule {
             Some(Expr::Verdict(verdict)) => Some(verdict),
             _ => None,
         };
-        let verdicts = self.own_elements(snapshot).filter_map(|raw| raw.jump.as_ref()).chain(direct);
+        let verdicts =
+            self.anonymous_set_elements(snapshot).filter_map(|raw| raw.map_verdict.as_ref()).chain(direct);
         verdicts.filter_map(|verdict| match verdict {
             RawVerdict::Goto(chain) => Some(chain),
             _ => None,
@@ -102,14 +105,14 @@ impl KernelRule {
         if self.digest.is_some() {
             return self.digest.as_deref() == digest(wanted).as_ref().map(|digest| &digest[..]);
         }
-        self.own.iter().zip(&wanted.sets).all(|(own, wanted)| {
+        self.anonymous_sets.iter().zip(&wanted.sets).all(|(set_name, wanted)| {
             // The kernel returns elements in its own order.
             let mut wanted: Vec<&Raw> = wanted.elements.iter().collect();
-            let mut there: Vec<&Raw> =
-                snapshot.sets.get(own).map(|set| set.elements.iter().collect()).unwrap_or_default();
+            let mut in_kernel: Vec<&Raw> =
+                snapshot.sets.get(set_name).map(|set| set.elements.iter().collect()).unwrap_or_default();
             wanted.sort();
-            there.sort();
-            wanted == there
+            in_kernel.sort();
+            wanted == in_kernel
         })
     }
 }
@@ -137,7 +140,7 @@ impl KernelSet {
     }
 
     /// Whether the set is the anonymous set of a rule.
-    pub(crate) const fn is_own(&self) -> bool {
+    pub(crate) const fn is_anonymous(&self) -> bool {
         self.flags & ANONYMOUS != 0
     }
 }

@@ -55,7 +55,7 @@ pub(crate) struct Socket {
     /// The sequence number of the last request.
     sequence: u32,
     /// Whether an error may have left replies in the socket.
-    unread: bool,
+    has_unread_replies: bool,
 }
 
 impl Socket {
@@ -85,7 +85,7 @@ impl Socket {
     }
 
     fn new(fd: OwnedFd) -> Self {
-        let socket = Self { fd, received: vec![0; READ_BUFFER_SIZE], sequence: 0, unread: false };
+        let socket = Self { fd, received: vec![0; READ_BUFFER_SIZE], sequence: 0, has_unread_replies: false };
         socket.resize(SEND_BUFFER, RECEIVE_BUFFER);
         socket
     }
@@ -151,7 +151,7 @@ impl Socket {
                 Err(errno) => return Err(errno.into()),
             }
         }
-        self.unread = false;
+        self.has_unread_replies = false;
         Ok(complete)
     }
 
@@ -166,16 +166,16 @@ impl Socket {
         let mut request = buffer.to_vec();
         request.get_mut(SEQUENCE).ok_or(Errno::INVAL)?.copy_from_slice(&sequence.to_ne_bytes());
         self.send(&request)?;
-        let mut disturbed = false;
+        let mut interrupted = false;
         loop {
             let length = self.receive(RecvFlags::empty())?;
             for (head, body) in Messages(&self.received[..length]).filter(|(head, _)| head.seq == sequence) {
-                disturbed |= head.flags & NLM_F_DUMP_INTR != 0;
+                interrupted |= head.flags & NLM_F_DUMP_INTR != 0;
                 if matches!(head.r#type, NLMSG_DONE | NLMSG_ERROR) {
-                    self.unread = false;
+                    self.has_unread_replies = false;
                     return match error_of(body) {
                         Some(source) => Err(SocketError::Refused { sequence, source }),
-                        None if disturbed => Err(SocketError::Disturbed),
+                        None if interrupted => Err(SocketError::Disturbed),
                         None => Ok(()),
                     };
                 }
@@ -185,10 +185,10 @@ impl Socket {
     }
 
     fn send(&mut self, buffer: &[u8]) -> Result<(), SocketError> {
-        if self.unread {
+        if self.has_unread_replies {
             self.drain(|_, _| {})?;
         }
-        self.unread = true;
+        self.has_unread_replies = true;
         send(&self.fd, buffer, SendFlags::empty())?;
         Ok(())
     }
