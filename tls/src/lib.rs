@@ -32,7 +32,7 @@ mod validity;
 pub use private_file::write_private;
 pub use validity::{Validity, set_unlimited_validity};
 
-const NAMES: &[&str] = &[
+const DNS_NAMES: &[&str] = &[
     "localhost",
     "kubernetes",
     "kubernetes.default",
@@ -120,7 +120,8 @@ impl Authority {
         addresses: &[IpAddr],
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
         let key = KeyPair::generate()?;
-        let mut params = CertificateParams::new(NAMES.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+        let mut params =
+            CertificateParams::new(DNS_NAMES.iter().map(ToString::to_string).collect::<Vec<_>>())?;
         for address in addresses {
             params.subject_alt_names.push(SanType::IpAddress(*address));
         }
@@ -215,12 +216,12 @@ mod tests {
     #[test]
     fn a_damaged_ca_certificate_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let whole = Authority::load_or_generate(dir.path()).unwrap().pem().to_owned();
+        let intact = Authority::load_or_generate(dir.path()).unwrap().pem().to_owned();
         let other = Authority::generate().unwrap().pem().to_owned();
-        let mut zeroed = whole.clone().into_bytes();
+        let mut zeroed = intact.clone().into_bytes();
         zeroed[200..264].fill(0);
         for (damaged, why) in [
-            (&whole.as_bytes()[..40], "ca.crt is not a valid certificate"),
+            (&intact.as_bytes()[..40], "ca.crt is not a valid certificate"),
             (zeroed.as_slice(), "ca.crt is not a valid certificate"),
             (other.as_bytes(), "ca.crt is not the certificate of ca.key"),
         ] {

@@ -12,20 +12,20 @@ use std::time::SystemTime;
 pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
     // The temporary file has a unique name, so that creating it never requires removing an existing file.
     let nanoseconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
-    let mut draft = path.as_os_str().to_owned();
-    draft.push(format!(".{}-{nanoseconds}.new", std::process::id()));
+    let mut temporary_path = path.as_os_str().to_owned();
+    temporary_path.push(format!(".{}-{nanoseconds}.new", std::process::id()));
     let mut options = fs::OpenOptions::new();
     options.write(true).create_new(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(&draft)?;
+    let mut file = options.open(&temporary_path)?;
     let written = file
         .write_all(text.as_bytes())
         .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&draft, path));
+        .and_then(|()| fs::rename(&temporary_path, path));
     if written.is_err() {
         // Ignore a failure to remove the temporary file, because the caller needs the original error.
-        let _ = fs::remove_file(&draft);
+        let _ = fs::remove_file(&temporary_path);
     }
     written
 }
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_for_its_owner_only() {
+    fn write_private_replaces_the_file_and_sets_mode_0600() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("kubeconfig");
         for text in ["one", "two"] {

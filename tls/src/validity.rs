@@ -35,7 +35,7 @@ impl Validity {
         let has_version = signed_part.first()?.starts_with(&[VERSION_TAG]);
         // The serial number, the signature algorithm and the issuer come first (RFC 5280, section 4.1).
         let times = fields(signed_part.get(usize::from(has_version) + 3)?)?;
-        Some(Self::from_seconds(seconds(times.first()?)?, seconds(times.get(1)?)?))
+        Some(Self::from_seconds(parse_unix_time(times.first()?)?, parse_unix_time(times.get(1)?)?))
     }
 
     /// The period of the certificate that expires first, because a chain is valid only while all of its certificates are valid.
@@ -80,7 +80,7 @@ fn fields(der: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 /// Reads a time in seconds since 1970. The encoding depends on whether the year is before 2050.
-fn seconds(der: &[u8]) -> Option<i64> {
+fn parse_unix_time(der: &[u8]) -> Option<i64> {
     yasna::parse_der(der, |time| Ok(time.read_utctime()?.datetime().unix_timestamp()))
         .or_else(|_| {
             yasna::parse_der(der, |time| Ok(time.read_generalized_time()?.datetime().unix_timestamp()))
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_ends_with_its_first_certificate_to_expire_and_a_bundle_with_its_last() {
+    fn a_chain_uses_the_earliest_expiry_and_a_bundle_uses_the_latest() {
         let all =
             [certificate(2031), certificate(2030), b"junk".to_vec(), certificate(2040), certificate(2032)];
         assert_eq!(Validity::of_chain(&all), Validity::of_certificate(&all[1]));

@@ -29,8 +29,8 @@ fn pool(name: &str, spec: &Value) -> Value {
 async fn cool_downs_survive_a_restart() {
     let data = tempfile::tempdir().unwrap();
     let directory = data.path().to_string_lossy().into_owned();
-    let more = ["--controllers", "service-pool-controller", "--data-dir", &directory];
-    let lab = Lab::start_with(BINARY, &["10.96.0.0/24"], "30000-30099", &more).await.unwrap();
+    let flags = ["--controllers", "service-pool-controller", "--data-dir", &directory];
+    let lab = Lab::start_with(BINARY, &["10.96.0.0/24"], "30000-30099", &flags).await.unwrap();
     let spec = json!({"addresses": ["10.96.0.128/28"], "coolDownSeconds": 3600,
         "nodePorts": [{"firstPort": 30050, "lastPort": 30059}]});
     let (code, response) = lab.client.call("POST", POOLS, &pool("gold", &spec)).await.unwrap();
@@ -38,9 +38,9 @@ async fn cool_downs_survive_a_restart() {
     // Watch events of different kinds can arrive in any order. So wait until the controller has seen the pool before a Service releases its
     // address and node port.
     until(&lab, &format!("{POOLS}/gold"), |pool| pool["status"]["conditions"].is_array()).await;
-    let requesting =
+    let explicit_spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.130", "ports": [{"port": 80, "nodePort": 30055}]});
-    assert_eq!(lab.create("web", &requesting).await.unwrap().0, 201);
+    assert_eq!(lab.create("web", &explicit_spec).await.unwrap().0, 201);
     assert_eq!(lab.delete("web").await.unwrap().0, 200);
     let pool = until(&lab, &format!("{POOLS}/gold"), |pool| {
         pool["status"]["coolingDown"].as_array().is_some_and(|all| all.len() == 2)
@@ -52,7 +52,7 @@ async fn cool_downs_survive_a_restart() {
     let label = json!({"metadata": {"labels": {"a": "b"}}});
     assert_eq!(lab.client.call("PATCH", &format!("{POOLS}/gold"), &label).await.unwrap().0, 200);
     let lab = lab.restart().await.unwrap();
-    let (code, response) = lab.create("api", &requesting).await.unwrap();
+    let (code, response) = lab.create("api", &explicit_spec).await.unwrap();
     assert_eq!(code, 422, "{response}");
     assert!(
         response["message"].as_str().unwrap().contains("was released by Service default/web"),
@@ -68,13 +68,13 @@ async fn cool_downs_survive_a_restart() {
 
 #[tokio::test]
 async fn overlapping_and_out_of_range_pools_report_a_condition() {
-    let more = ["--leader-elect=false", "--controllers=service-pool-controller"];
-    let cluster = ExternalControllers::start(BINARY, Account::Ledger, &[], &more).await.unwrap();
+    let flags = ["--leader-elect=false", "--controllers=service-pool-controller"];
+    let cluster = ExternalControllers::start(BINARY, Account::Ledger, &[], &flags).await.unwrap();
     let outside =
         json!({"addresses": ["198.18.99.0/28"], "nodePorts": [{"firstPort": 20000, "lastPort": 20009}]});
-    let partly =
+    let partly_outside =
         json!({"addresses": ["10.96.0.192/28"], "nodePorts": [{"firstPort": 21000, "lastPort": 21009}]});
-    for (name, spec, reason, words) in [
+    for (name, spec, reason, message_part) in [
         ("a", &json!({"addresses": ["10.96.0.128/27"]}), "InUse", ""),
         (
             "b",
@@ -83,7 +83,7 @@ async fn overlapping_and_out_of_range_pools_report_a_condition() {
             "10.96.0.144/28 is entirely within ServicePool a",
         ),
         ("c", &outside, "OutsideOfRanges", "198.18.99.0/28 is in no ServiceCIDR"),
-        ("d", &partly, "OutsideOfRanges", "21000-21009 is in no usable node port range"),
+        ("d", &partly_outside, "OutsideOfRanges", "21000-21009 is in no usable node port range"),
     ] {
         cluster.send("POST", POOLS, &pool(name, spec)).await.unwrap();
         let ready = |pool: &Value| {
@@ -91,7 +91,7 @@ async fn overlapping_and_out_of_range_pools_report_a_condition() {
             conditions.any(|c| c["type"] == "Ready" && c["reason"] == reason)
         };
         let seen = cluster.until(reason, &format!("{POOLS}/{name}"), ready).await.unwrap();
-        assert!(seen["status"].to_string().contains(words), "{seen}");
+        assert!(seen["status"].to_string().contains(message_part), "{seen}");
     }
     cluster.stop().await.unwrap();
 }

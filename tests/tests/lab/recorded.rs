@@ -44,7 +44,7 @@ fn no_recording_was_edited(#[case] folder: &str, #[case] extension: &str, #[case
 }
 
 #[test]
-fn every_known_failure_names_one_row_of_the_differences() {
+fn every_known_failure_refers_to_one_documented_difference() {
     let read = |path| std::fs::read_to_string(conformance().join(path)).unwrap();
     let page = read("../../docs/differences.md");
     for (case, reason) in known_failures::parse(&read("known-failures.txt")).unwrap() {
@@ -60,7 +60,7 @@ fn all_cases() -> Vec<Case> {
 }
 
 #[test]
-fn every_case_is_read_and_named_like_its_file() {
+fn every_case_parses_and_has_the_name_of_its_file() {
     for folder in ["api", "controllers"] {
         let names: Vec<String> = files(&conformance().join(folder), "json").into_keys().collect();
         let cases = case::load_folder(&conformance().join(folder)).unwrap();
@@ -72,21 +72,21 @@ fn every_case_is_read_and_named_like_its_file() {
 
 /// Generates values that match placeholders. Placeholders with the same name get the same value.
 #[derive(Default)]
-struct Instances {
+struct ValueGenerator {
     bindings: Bindings,
     generated: u32,
 }
 
-impl Instances {
-    fn of(&mut self, expected: &Value, ports: PortRange) -> Value {
+impl ValueGenerator {
+    fn instantiate(&mut self, expected: &Value, ports: PortRange) -> Value {
         match expected {
             Value::String(text) => match Placeholder::parse(text).unwrap() {
                 Some(placeholder) => self.placeholder(&placeholder, ports),
                 None => expected.clone(),
             },
-            Value::Array(list) => list.iter().map(|value| self.of(value, ports)).collect(),
+            Value::Array(list) => list.iter().map(|value| self.instantiate(value, ports)).collect(),
             Value::Object(map) => {
-                map.iter().map(|(key, value)| (key.clone(), self.of(value, ports))).collect()
+                map.iter().map(|(key, value)| (key.clone(), self.instantiate(value, ports))).collect()
             }
             value => value.clone(),
         }
@@ -122,15 +122,22 @@ impl Instances {
                 let start = number as usize % count;
                 let addresses =
                     cidr.hosts().chain(cidr.hosts()).skip(start).map(|address| json!(address.to_string()));
-                self.first_new(kind, addresses, ports)
+                self.first_unbound(kind, addresses, ports)
             }
-            Kind::Port(_) => self.first_new(kind, (ports.first..=ports.last).map(|port| json!(port)), ports),
+            Kind::Port(_) => {
+                self.first_unbound(kind, (ports.first..=ports.last).map(|port| json!(port)), ports)
+            }
         }
     }
 
     /// Returns the first acceptable value that is not yet bound to a placeholder name. If all acceptable values are bound, returns a bound
     /// value, because a released address may be reused.
-    fn first_new(&self, kind: &Kind, values: impl Iterator<Item = Value> + Clone, ports: PortRange) -> Value {
+    fn first_unbound(
+        &self,
+        kind: &Kind,
+        values: impl Iterator<Item = Value> + Clone,
+        ports: PortRange,
+    ) -> Value {
         let known = format!("{:?}", self.bindings);
         let quoted = |value: &Value| match value {
             Value::String(text) => format!("{text:?}"),
@@ -157,16 +164,16 @@ fn every_expected_response_matches_only_an_instance_of_itself() {
     let mut responses = 0;
     for case in all_cases() {
         let ports = PortRange::parse(&case.server.node_port_range).unwrap();
-        let mut instances = Instances::default();
+        let mut generator = ValueGenerator::default();
         let mut bindings = Bindings::default();
         for (index, expected) in expected_responses(&case).iter().enumerate() {
-            let instance = instances.of(expected, ports);
-            let got = instances.bindings.in_body(&instance).unwrap_or(instance);
+            let instance = generator.instantiate(expected, ports);
+            let got = generator.bindings.in_body(&instance).unwrap_or(instance);
             let mut matcher = Matcher::new(bindings.clone(), ports);
             matcher.value("", expected, &got);
             let (bound, mismatches) = matcher.finish();
             assert_eq!(mismatches, [], "{} response {index}", case.name);
-            for changed in changes(&got, expected) {
+            for changed in modified_copies(&got, expected) {
                 let mut matcher = Matcher::new(bindings.clone(), ports);
                 matcher.value("", expected, &changed);
                 assert!(!matcher.finish().1.is_empty(), "{} response {index} accepts {changed}", case.name);
@@ -179,21 +186,21 @@ fn every_expected_response_matches_only_an_instance_of_itself() {
 }
 
 /// Returns copies of a response with one difference each: a changed leaf, a missing key, an extra key or a truncated list.
-fn changes(got: &Value, expected: &Value) -> Vec<Value> {
+fn modified_copies(got: &Value, expected: &Value) -> Vec<Value> {
     let mut changed = Vec::new();
     if expected.as_str().is_some_and(|text| text.starts_with("$any")) {
         return changed;
     }
     match (got, expected) {
         (Value::Object(map), Value::Object(expected)) => {
-            let mut more = map.clone();
-            more.insert("addedByTheTest".into(), Value::Null);
-            changed.push(Value::Object(more));
+            let mut with_extra_key = map.clone();
+            with_extra_key.insert("addedByTheTest".into(), Value::Null);
+            changed.push(Value::Object(with_extra_key));
             for (key, value) in map {
-                let mut less = map.clone();
-                less.remove(key);
-                changed.push(Value::Object(less));
-                let inner = changes(value, &expected[key]).into_iter().take(4);
+                let mut without_key = map.clone();
+                without_key.remove(key);
+                changed.push(Value::Object(without_key));
+                let inner = modified_copies(value, &expected[key]).into_iter().take(4);
                 changed.extend(inner.map(|value| {
                     let mut map = map.clone();
                     map.insert(key.clone(), value);
@@ -206,7 +213,7 @@ fn changes(got: &Value, expected: &Value) -> Vec<Value> {
                 changed.push(Value::from(shorter));
             }
             for (index, (value, expected)) in list.iter().zip(expected).enumerate().take(3) {
-                let inner = changes(value, expected).into_iter().take(4);
+                let inner = modified_copies(value, expected).into_iter().take(4);
                 changed.extend(inner.map(|value| {
                     let mut list = list.clone();
                     list[index] = value;

@@ -18,7 +18,7 @@ async fn lab(cidrs: &[&str]) -> Lab {
     Lab::start(BINARY, cidrs, PORTS).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn dual(addresses: [&str; 2], families: [&str; 2]) -> Value {
+fn dual_stack_spec(addresses: [&str; 2], families: [&str; 2]) -> Value {
     json!({"clusterIP": addresses[0], "clusterIPs": addresses, "ipFamilies": families,
         "ipFamilyPolicy": "RequireDualStack", "ports": [{"name": "dns", "port": 53, "protocol": "UDP"}]})
 }
@@ -35,23 +35,23 @@ const V6_FIRST: [&str; 2] = ["IPv6", "IPv4"];
 async fn p01_a_rejected_create_leaks_no_address(
     #[case] bad: [&str; 2],
     #[case] families: [&str; 2],
-    #[case] blamed: &str,
+    #[case] invalid_address: &str,
     #[case] good: [&str; 2],
 ) {
     let lab = lab(&["10.97.0.0/28", "fd00:97::/112"]).await;
     let holder = json!({"clusterIP": "fd00:97::77", "ipFamilies": ["IPv6"], "ports": [{"port": 80}]});
     assert_eq!(lab.create("holder", &holder).await.unwrap().0, 201);
     for _ in 0..6 {
-        let (code, status) = lab.create("resolver-2", &dual(bad, families)).await.unwrap();
+        let (code, status) = lab.create("resolver-2", &dual_stack_spec(bad, families)).await.unwrap();
         assert_eq!(code, 422, "{status}");
         assert_eq!(status["details"]["causes"][0]["field"], "spec.clusterIPs");
         // The error's value is the whole list, and the reason after it names the invalid address.
         let message = invariants::text(&status, "message");
         let reason = message.rsplit_once("]: ").unwrap().1;
-        assert!(reason.contains(blamed) && !reason.contains(bad[0]), "{message}");
+        assert!(reason.contains(invalid_address) && !reason.contains(bad[0]), "{message}");
     }
     assert!(!lab.has_address(bad[0]).await.unwrap());
-    let (code, created) = lab.create("resolver-2", &dual(good, families)).await.unwrap();
+    let (code, created) = lab.create("resolver-2", &dual_stack_spec(good, families)).await.unwrap();
     assert_eq!(code, 201, "{created}");
     assert!(lab.has_address(good[0]).await.unwrap() && lab.has_address(good[1]).await.unwrap());
     lab.stop().await.unwrap();
@@ -114,20 +114,20 @@ async fn p09_values_are_released_when_the_last_finalizer_is_removed(
     let lab = lab(&["10.96.0.0/16"]).await;
     let spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "clusterIP": "10.96.0.99",
         "healthCheckNodePort": 30098, "ports": [{"port": 80, "nodePort": 30099}]});
-    let mut held = service_tests::servers::lab::service("fin", &spec);
-    held["metadata"]["finalizers"] = json!(["example.test/hold"]);
-    assert_eq!(lab.client.call("POST", SERVICES, &held).await.unwrap().0, 201);
+    let mut with_finalizer = service_tests::servers::lab::service("fin", &spec);
+    with_finalizer["metadata"]["finalizers"] = json!(["example.test/hold"]);
+    assert_eq!(lab.client.call("POST", SERVICES, &with_finalizer).await.unwrap().0, 201);
     let (code, _) = lab.delete("fin").await.unwrap();
     assert_eq!(code, 200);
-    let (_, mut fin) = lab.service("fin").await.unwrap();
-    assert!(fin["metadata"]["deletionTimestamp"].is_string());
+    let (_, mut terminating) = lab.service("fin").await.unwrap();
+    assert!(terminating["metadata"]["deletionTimestamp"].is_string());
     let same_address = json!({"clusterIP": "10.96.0.99", "ports": [{"port": 80}]});
     let same_port = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30098}]});
     assert_eq!(lab.create("x", &same_address).await.unwrap().0, 422);
     assert_eq!(lab.create("y", &same_port).await.unwrap().0, 422);
     let body = if method == "PUT" {
-        fin["metadata"]["finalizers"] = Value::Null;
-        fin
+        terminating["metadata"]["finalizers"] = Value::Null;
+        terminating
     } else {
         json!({"metadata": {"finalizers": null}})
     };
@@ -179,12 +179,12 @@ async fn p13_every_usable_address_is_allocated_once(#[case] cidr: &str, #[case] 
 async fn p13_the_lower_band_is_used_last() {
     let lab = Lab::start(BINARY, &["10.96.4.0/24"], "30000-30127").await.unwrap();
     let plain = json!({"ports": [{"port": 80}]});
-    let low = |service: &Value| {
+    let is_in_lower_band = |service: &Value| {
         invariants::text(service, "spec.clusterIP").rsplit('.').next().unwrap().parse::<u32>().unwrap() <= 16
     };
     for number in 0..150 {
         let (code, service) = lab.create(&format!("s{number}"), &plain).await.unwrap();
-        assert!(code == 201 && !low(&service), "{service}");
+        assert!(code == 201 && !is_in_lower_band(&service), "{service}");
     }
     let (code, response) =
         lab.create("static", &json!({"clusterIP": "10.96.4.10", "ports": [{"port": 80}]})).await.unwrap();
@@ -200,25 +200,25 @@ async fn p13_the_lower_band_is_used_last() {
     let fixed = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30001}]});
     assert_eq!(lab.create("port", &fixed).await.unwrap().0, 201);
     // Of the 254 usable addresses, 16 are in the lower band. The Services `kubernetes` and `static` use two of these 16, which leaves 14.
-    let mut lows = 0;
+    let mut lower_band_count = 0;
     let mut number = 0;
     loop {
         let (code, service) = lab.create(&format!("m{number}"), &plain).await.unwrap();
         if code != 201 {
             break;
         }
-        assert!(lows == 0 || low(&service), "a high address was left: {service}");
-        lows += usize::from(low(&service));
+        assert!(lower_band_count == 0 || is_in_lower_band(&service), "a high address was left: {service}");
+        lower_band_count += usize::from(is_in_lower_band(&service));
         number += 1;
     }
-    assert_eq!(lows, 14);
+    assert_eq!(lower_band_count, 14);
     lab.stop().await.unwrap();
 }
 
 /// P13, steps 4 and 5: a new ServiceCIDR extends a full range without a restart. Only the usable addresses of the new ServiceCIDR can be
 /// allocated.
 #[tokio::test]
-async fn p13_a_full_range_grows() {
+async fn p13_a_new_service_cidr_extends_a_full_range() {
     let lab = lab(&["10.97.0.0/28"]).await;
     let plain = json!({"ports": [{"port": 80}]});
     let mut number = 0;

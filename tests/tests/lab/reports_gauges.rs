@@ -27,19 +27,19 @@ impl Gauges {
         let text = String::from_utf8(response.body.to_vec()).unwrap();
         let value = |line: &str| line.rsplit(' ').next().unwrap().parse().unwrap();
         let mut gauges = Self { ranges: BTreeMap::new(), ports: [u64::MAX; 2] };
-        for (at, which) in ["allocated", "available"].into_iter().enumerate() {
-            let ips = format!("kube_apiserver_clusterip_allocator_{which}_ips{{cidr=\"");
+        for (index, gauge) in ["allocated", "available"].into_iter().enumerate() {
+            let ips = format!("kube_apiserver_clusterip_allocator_{gauge}_ips{{cidr=\"");
             for line in text.lines().filter(|line| line.starts_with(&ips)) {
                 let cidr = line[ips.len()..].split('"').next().unwrap();
-                gauges.ranges.entry(cidr.to_owned()).or_insert([u64::MAX; 2])[at] = value(line);
+                gauges.ranges.entry(cidr.to_owned()).or_insert([u64::MAX; 2])[index] = value(line);
             }
-            let ports = format!("kube_apiserver_nodeport_allocator_{which}_ports ");
-            gauges.ports[at] = value(text.lines().find(|line| line.starts_with(&ports)).unwrap());
+            let ports = format!("kube_apiserver_nodeport_allocator_{gauge}_ports ");
+            gauges.ports[index] = value(text.lines().find(|line| line.starts_with(&ports)).unwrap());
         }
         gauges
     }
 
-    fn expect(extra: Option<[u64; 2]>, default: [u64; 2], ports: [u64; 2]) -> Self {
+    fn expected(extra: Option<[u64; 2]>, default: [u64; 2], ports: [u64; 2]) -> Self {
         let extra = extra.map(|values| (EXTRA.to_owned(), values));
         Self { ranges: extra.into_iter().chain([(DEFAULT.to_owned(), default)]).collect(), ports }
     }
@@ -49,7 +49,7 @@ impl Gauges {
 async fn p04_gauges_are_correct_at_every_scrape() {
     let lab =
         Lab::start_on_disk(BINARY, &[DEFAULT], "30000-32767").await.unwrap_or_else(|error| panic!("{error}"));
-    let none = Gauges::expect(None, [1, 65533], [0, 2768]);
+    let none = Gauges::expected(None, [1, 65533], [0, 2768]);
     assert_eq!(Gauges::scrape(&lab).await, none, "before any Service");
 
     let range = json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": "extra"},
@@ -58,7 +58,7 @@ async fn p04_gauges_are_correct_at_every_scrape() {
     assert_eq!(code, 201, "{response}");
     assert_eq!(
         Gauges::scrape(&lab).await,
-        Gauges::expect(Some([0, 14]), [1, 65533], [0, 2768]),
+        Gauges::expected(Some([0, 14]), [1, 65533], [0, 2768]),
         "an empty range"
     );
 
@@ -67,7 +67,7 @@ async fn p04_gauges_are_correct_at_every_scrape() {
     assert_eq!(code, 201, "{response}");
     let spec = json!({"type": "NodePort", "clusterIP": "10.96.0.9", "ports": [{"port": 80}]});
     assert_eq!(lab.create("two", &spec).await.unwrap().0, 201);
-    let used = Gauges::expect(Some([1, 13]), [2, 65532], [1, 2767]);
+    let used = Gauges::expected(Some([1, 13]), [2, 65532], [1, 2767]);
     assert_eq!(Gauges::scrape(&lab).await, used, "immediately after the allocation");
 
     // The server runs the repair pass whenever it starts, so two restarts run the pass twice.
@@ -79,6 +79,6 @@ async fn p04_gauges_are_correct_at_every_scrape() {
     assert_eq!(lab.delete("one").await.unwrap().0, 200);
     let gone = lab.client.call("DELETE", &format!("{SERVICE_CIDRS}/extra"), &Value::Null).await.unwrap();
     assert_eq!(gone.0, 200, "{}", gone.1);
-    assert_eq!(Gauges::scrape(&lab).await, Gauges::expect(None, [2, 65532], [1, 2767]), "a removed range");
+    assert_eq!(Gauges::scrape(&lab).await, Gauges::expected(None, [2, 65532], [1, 2767]), "a removed range");
     lab.stop().await.unwrap();
 }

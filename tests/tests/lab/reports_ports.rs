@@ -20,9 +20,9 @@ fn node_port(service: &Value, index: usize) -> u64 {
 }
 
 /// Sends a body with a content type.
-async fn send(lab: &Lab, method: &str, path: &str, kind: &str, body: &Value) -> (u16, Value) {
+async fn send(lab: &Lab, method: &str, path: &str, content_type: &str, body: &Value) -> (u16, Value) {
     let mut request = request(method, path, body.to_string().into()).unwrap();
-    request.headers_mut().insert("content-type", kind.parse().unwrap());
+    request.headers_mut().insert("content-type", content_type.parse().unwrap());
     let response = lab.client.send(request).await.unwrap();
     (response.code, response.json())
 }
@@ -34,7 +34,7 @@ const APPLY: &str = "application/apply-patch+yaml";
 /// P05: a Service can use one node port for both TCP and UDP. Another Service cannot use that node port, and the error names the Service
 /// that holds it.
 #[tokio::test]
-async fn p05_one_number_for_two_protocols() {
+async fn p05_one_node_port_can_serve_tcp_and_udp() {
     let lab = lab().await;
     let dns = |extra: Value| {
         let mut ports = json!([{"name": "t", "port": 53, "protocol": "TCP"}, {"name": "u", "port": 53, "protocol": "UDP"}]);
@@ -72,7 +72,7 @@ async fn p05_one_number_for_two_protocols() {
 
 /// P05 with `--node-port-sharing protocol`: if one Service holds a node port only for TCP, another Service can use it for UDP.
 #[tokio::test]
-async fn p05_services_may_share_a_number_by_protocol() {
+async fn p05_services_with_different_protocols_may_share_a_node_port() {
     let more = ["--controllers", "none", "--node-port-sharing", "protocol"];
     let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &more).await.unwrap();
     let port = |name: &str, protocol: &str| json!({"name": name, "port": 53, "protocol": protocol, "nodePort": 30053});
@@ -140,7 +140,7 @@ async fn p06_server_side_apply_keeps_both_protocols() {
 
 /// P06, step 6: if each port number has one protocol, the number alone works as the merge key, as old clients expect.
 #[tokio::test]
-async fn p06_a_number_alone_is_still_a_key() {
+async fn p06_a_port_number_alone_still_works_as_the_merge_key() {
     let lab = lab().await;
     let ports =
         json!([{"name": "a", "port": 80, "protocol": "TCP"}, {"name": "b", "port": 443, "protocol": "TCP"}]);

@@ -25,7 +25,7 @@ const TOKEN: &str = "admintoken";
 async fn p10_clients_of_one_server_agree_on_what_is_free() {
     let lab =
         Lab::start(BINARY, &["10.96.0.0/16"], "30000-32767").await.unwrap_or_else(|error| panic!("{error}"));
-    Box::pin(agree(&lab.server.target, &lab.server.target)).await;
+    Box::pin(assert_servers_agree(&lab.server.target, &lab.server.target)).await;
     lab.stop().await.unwrap();
 }
 
@@ -39,7 +39,7 @@ async fn p10_two_servers_agree_on_what_is_free() {
     let (a, b) = (target(&first), target(&second));
     let shutdown = CancellationToken::new();
     let serving = [first, second].map(|bound| tokio::spawn(bound.run(shutdown.clone())));
-    Box::pin(agree(&a, &b)).await;
+    Box::pin(assert_servers_agree(&a, &b)).await;
     shutdown.cancel();
     for server in serving {
         server.await.unwrap();
@@ -64,12 +64,12 @@ fn target(bound: &Bound) -> Target {
 ///
 /// An address or port that is released through one server is free on the other server. Nothing is allocated twice. If two concurrent
 /// requests ask for the same port, one request succeeds and the other leaks nothing.
-async fn agree(left: &Target, right: &Target) {
+async fn assert_servers_agree(left: &Target, right: &Target) {
     let (a, b) = (Client::new(left.clone()), Client::new(right.clone()));
     released_values_are_reusable(&a, &b).await;
     concurrent_creates(left, right).await;
     assert_eq!(violations(&a).await, Vec::<String>::new());
-    Box::pin(one_of_two_wins(&a, &b)).await;
+    Box::pin(race_for_one_node_port(&a, &b)).await;
     assert_eq!(violations(&b).await, Vec::<String>::new());
 }
 
@@ -105,7 +105,7 @@ async fn concurrent_creates(left: &Target, right: &Target) {
     }
 }
 
-async fn one_of_two_wins(a: &Client, b: &Client) {
+async fn race_for_one_node_port(a: &Client, b: &Client) {
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30050}]});
     let [left, right] = ["left", "right"].map(|name| service(name, &spec));
     for round in 0..100 {

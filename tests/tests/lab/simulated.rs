@@ -8,11 +8,11 @@ use service_tests::cli::user::{Person as Lab, has};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long the effect of a command may take to appear.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Repeats a kubectl command until its output satisfies `done`.
 async fn until(lab: &Lab, line: &str, done: impl Fn(&str) -> bool) -> String {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let output = lab.run(line, "").await;
         if done(&output.out) {
@@ -24,7 +24,7 @@ async fn until(lab: &Lab, line: &str, done: impl Fn(&str) -> bool) -> String {
 }
 
 /// Waits until a Service has `count` ready endpoints, and returns their addresses in sorted order.
-async fn ready(lab: &Lab, service: &str, count: usize) -> Vec<String> {
+async fn until_ready_endpoints(lab: &Lab, service: &str, count: usize) -> Vec<String> {
     let path = "{range.items[*].endpoints[?(@.conditions.ready==true)]}{.addresses[0]}{\"\\n\"}{end}";
     let line = format!("get endpointslices -l kubernetes.io/service-name={service} -o 'jsonpath={path}'");
     let text = until(lab, &line, |text| text.lines().count() == count).await;
@@ -38,7 +38,7 @@ async fn ready(lab: &Lab, service: &str, count: usize) -> Vec<String> {
 async fn endpoints_work_with_every_ip_family_configuration() {
     let program = program().await;
     let (v4, v6) = ("10.96.0.0/12", "fd00:10:96::/112");
-    for (ranges, kind, begin) in [
+    for (ranges, kind, address_prefix) in [
         (&[v6][..], "IPv6", "fd00:10:244:"),
         (&[v6, v4], "IPv6", "fd00:10:244:"),
         (&[v4, v6], "IPv4", "10.244."),
@@ -46,21 +46,24 @@ async fn endpoints_work_with_every_ip_family_configuration() {
         let lab = Lab::start_in(BINARY, program.clone(), ranges, &["--nodes", "2"]).await;
         lab.ok("create deployment web --image=x --replicas=2 --port=80").await;
         lab.ok("expose deployment web").await;
-        let addresses = ready(&lab, "web", 2).await;
-        assert!(addresses.iter().all(|address| address.starts_with(begin)), "{ranges:?}: {addresses:?}");
+        let addresses = until_ready_endpoints(&lab, "web", 2).await;
+        assert!(
+            addresses.iter().all(|address| address.starts_with(address_prefix)),
+            "{ranges:?}: {addresses:?}"
+        );
         let first = lab.ok("get pods -l app=web -o jsonpath={.items[*].status.podIP}").await;
-        assert!(first.split(' ').all(|address| address.starts_with(begin)), "{ranges:?}: {first}");
+        assert!(first.split(' ').all(|address| address.starts_with(address_prefix)), "{ranges:?}: {first}");
         let internal = lab
             .ok("get nodes -o jsonpath={.items[*].status.addresses[?(@.type==\"InternalIP\")].address}")
             .await;
         assert_eq!(internal.split(' ').count(), 2 * ranges.len(), "{ranges:?}: {internal}");
-        let own = lab.ok("get endpointslice kubernetes -o jsonpath={.addressType}").await;
+        let slice_family = lab.ok("get endpointslice kubernetes -o jsonpath={.addressType}").await;
         let service = lab.ok("get service kubernetes -o jsonpath={.spec.ipFamilies[0]}").await;
-        assert_eq!((own.as_str(), service.as_str()), (kind, kind), "{ranges:?}");
+        assert_eq!((slice_family.as_str(), service.as_str()), (kind, kind), "{ranges:?}");
         let host = "{\"spec\":{\"hostNetwork\":true}}";
         lab.ok(&format!("run host --image=x --labels=app=host --overrides={host}")).await;
         lab.ok("expose pod host --port=80").await;
-        assert_eq!(ready(&lab, "host", 1).await.len(), 1);
+        assert_eq!(until_ready_endpoints(&lab, "host", 1).await.len(), 1);
         lab.server.stop().await.unwrap();
     }
 }
@@ -97,7 +100,7 @@ spec:
   - {name: b, image: x, readinessProbe: {httpGet: {path: /fail, port: 80}, periodSeconds: 1}}
 ";
 
-async fn pods_that_must_not_be_ready(lab: &Lab) {
+async fn check_unready_pods(lab: &Lab) {
     lab.ok_with("apply -f -", UNREADY).await;
     lab.ok("expose pod gated --name f --port 80 --selector app=f").await;
     until(lab, "get pods -l app=f", |table| table.matches("Running").count() == 4).await;
@@ -124,31 +127,31 @@ async fn pods_that_must_not_be_ready(lab: &Lab) {
         .await,
         &["Startup probe failed"],
     );
-    assert!(ready(lab, "f", 0).await.is_empty());
+    assert!(until_ready_endpoints(lab, "f", 0).await.is_empty());
     let patch = "{\"status\":{\"conditions\":[{\"type\":\"example.com/lb-attached\",\"status\":\"True\"}]}}";
     lab.ok(&format!("patch pod gated --subresource=status --type=strategic -p {patch}")).await;
-    assert_eq!(ready(lab, "f", 1).await.len(), 1);
+    assert_eq!(until_ready_endpoints(lab, "f", 1).await.len(), 1);
     lab.ok("delete pods -l app=f --now").await;
 }
 
-async fn a_relabelled_pod(lab: &Lab) {
+async fn check_relabelled_pod(lab: &Lab) {
     lab.ok("create deployment iso --image=x --replicas=2 --port=80").await;
     lab.ok("expose deployment iso").await;
-    ready(lab, "iso", 2).await;
+    until_ready_endpoints(lab, "iso", 2).await;
     let pods = lab.ok("get pods -l app=iso -o name").await;
     let pod = pods.lines().next().unwrap();
     lab.ok(&format!("label {pod} app=debug --overwrite")).await;
     until(lab, "get pods -l app=iso -o name", |text| text.lines().count() == 2).await;
-    assert_eq!(ready(lab, "iso", 2).await.len(), 2);
+    assert_eq!(until_ready_endpoints(lab, "iso", 2).await.len(), 2);
     assert_eq!(lab.ok(&format!("get {pod} -o jsonpath={{.metadata.ownerReferences}}")).await, "");
     lab.ok("scale deployment iso --replicas=1").await;
-    assert_eq!(ready(lab, "iso", 1).await.len(), 1);
+    assert_eq!(until_ready_endpoints(lab, "iso", 1).await.len(), 1);
     has(&lab.ok("get pods -l app=debug -o name").await, &[pod]);
     lab.ok("delete deployment,service iso").await;
     lab.ok(&format!("delete {pod} --now")).await;
 }
 
-async fn the_service_kubernetes(lab: &Lab) {
+async fn check_kubernetes_service(lab: &Lab) {
     for line in [
         "label endpointslice kubernetes a=b",
         "annotate endpointslice kubernetes a=b",
@@ -161,17 +164,17 @@ async fn the_service_kubernetes(lab: &Lab) {
     lab.ok_with("replace -f -", &dumped).await;
     let addresses = "get endpoints kubernetes -o jsonpath={.subsets[*].addresses[*].ip}";
     let listed = "get endpointslice kubernetes -o jsonpath={.endpoints[*].addresses[*]}";
-    let right = lab.ok(addresses).await;
-    assert_eq!(lab.ok(listed).await, right);
+    let original_addresses = lab.ok(addresses).await;
+    assert_eq!(lab.ok(listed).await, original_addresses);
     let subsets = "{\"subsets\":[{\"notReadyAddresses\":[{\"ip\":\"192.0.2.3\"}],\"ports\":[{\"name\":\"https\",\"port\":1}]}]}";
     lab.ok(&format!("patch endpoints kubernetes --type=merge -p {subsets}")).await;
     lab.ok("patch endpointslice kubernetes --type=merge -p {\"endpoints\":[]}").await;
-    until(lab, addresses, |text| text == right).await;
-    until(lab, listed, |text| text == right).await;
+    until(lab, addresses, |text| text == original_addresses).await;
+    until(lab, listed, |text| text == original_addresses).await;
     assert_eq!(lab.ok("get endpointslice kubernetes -o jsonpath={.metadata.labels.a}").await, "b");
 }
 
-async fn namespaces(lab: &Lab) {
+async fn check_namespace_lifecycle(lab: &Lab) {
     lab.ok("create namespace shop").await;
     for object in ["serviceaccount default", "configmap kube-root-ca.crt"] {
         until(lab, &format!("-n shop get {object} -o name"), |text| !text.is_empty()).await;
@@ -206,25 +209,25 @@ async fn namespaces(lab: &Lab) {
 }
 
 /// This must run last, because it deletes nodes.
-async fn a_lost_node(lab: &Lab) {
+async fn check_node_loss(lab: &Lab) {
     lab.ok("create deployment web --image=x --replicas=3 --port=80").await;
     lab.ok("expose deployment web").await;
-    ready(lab, "web", 3).await;
+    until_ready_endpoints(lab, "web", 3).await;
     has(&lab.ok("drain k8s-node-2 --ignore-daemonsets --force --timeout 60s").await, &["drained"]);
     lab.ok("uncordon k8s-node-2").await;
-    ready(lab, "web", 3).await;
+    until_ready_endpoints(lab, "web", 3).await;
     let down = "{\"status\":{\"conditions\":[{\"type\":\"Ready\",\"status\":\"Unknown\"}]}}";
     lab.ok(&format!("patch node k8s-node-3 --subresource=status --type=strategic -p {down}")).await;
     let count =
         lab.ok("get pods -l app=web --field-selector spec.nodeName=k8s-node-3 -o name").await.lines().count();
-    assert_eq!(ready(lab, "web", 3 - count).await.len(), 3 - count);
+    assert_eq!(until_ready_endpoints(lab, "web", 3 - count).await.len(), 3 - count);
     lab.ok("delete node k8s-node-3 k8s-node-1").await;
     has(&lab.refused("get node k8s-node-3", "").await, &["not found"]);
     until(lab, "get pods -l app=web -o jsonpath={.items[*].spec.nodeName}", |text| {
         text == "k8s-node-2 k8s-node-2 k8s-node-2"
     })
     .await;
-    assert_eq!(ready(lab, "web", 3).await.len(), 3);
+    assert_eq!(until_ready_endpoints(lab, "web", 3).await.len(), 3);
 }
 
 #[tokio::test]
@@ -233,10 +236,10 @@ async fn the_simulated_cluster_works_with_kubectl() {
     let program = program().await;
     let more = ["--nodes", "3", "--zones", "a,b"];
     let lab = Lab::start(BINARY, program, &more).await;
-    pods_that_must_not_be_ready(&lab).await;
-    a_relabelled_pod(&lab).await;
-    the_service_kubernetes(&lab).await;
-    namespaces(&lab).await;
-    a_lost_node(&lab).await;
+    check_unready_pods(&lab).await;
+    check_relabelled_pod(&lab).await;
+    check_kubernetes_service(&lab).await;
+    check_namespace_lifecycle(&lab).await;
+    check_node_loss(&lab).await;
     lab.server.stop().await.unwrap();
 }

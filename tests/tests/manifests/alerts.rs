@@ -12,7 +12,7 @@ use crate::{
     files::{read, sh},
 };
 
-const EVERYTHING: &[&str] =
+const ALL_COMPONENTS: &[&str] =
     &["controllers", "ledger", "webhook", "proxy", "shadow", "loadBalancer", "endpointHealth"];
 
 /// Maps the name of each series to its samples.
@@ -84,7 +84,7 @@ impl Monitored {
 
     /// Returns a promtool test case. It checks that the alerts in `fires` fire, that each of them has every label that its annotations use,
     /// and that no other alert is firing or pending.
-    fn case(&self, jobs: &Jobs, fires: &[String]) -> Value {
+    fn test_case(&self, jobs: &Jobs, fires: &[String]) -> Value {
         let input = jobs.iter().flat_map(|(job, series)| {
             series.iter().map(move |(name, values)| {
                 let pod =
@@ -126,7 +126,7 @@ impl Monitored {
 }
 
 #[rstest]
-#[case(EVERYTHING)]
+#[case(ALL_COMPONENTS)]
 #[case::default(&["controllers", "ledger", "webhook"])]
 #[case::managed_cluster(&["ledger", "webhook"])]
 #[case(&["controllers"])]
@@ -138,13 +138,13 @@ impl Monitored {
 #[ignore = "needs helm and promtool"]
 fn no_alert_fires_on_a_healthy_cluster(#[case] components: &[&str]) {
     let monitored = Monitored::new(components);
-    monitored.promtool(&[monitored.case(&monitored.jobs, &[])]);
+    monitored.promtool(&[monitored.test_case(&monitored.jobs, &[])]);
 }
 
 #[test]
 #[ignore = "needs helm and promtool"]
 fn each_alert_fires_for_its_fault() {
-    let (monitored, faults) = (Monitored::new(EVERYTHING), fixture().faults);
+    let (monitored, faults) = (Monitored::new(ALL_COMPONENTS), fixture().faults);
     let tested: BTreeSet<&str> = faults.iter().flat_map(|fault| &fault.fires).map(String::as_str).collect();
     assert_eq!(tested, monitored.rules().map(|rule| rule["alert"].as_str().unwrap()).collect());
     for rule in monitored.rules() {
@@ -158,7 +158,7 @@ fn each_alert_fires_for_its_fault() {
         let series = jobs.get_mut(&fault.job).unwrap();
         series.retain(|_, _| !fault.only);
         series.extend(fault.series.clone());
-        monitored.case(&jobs, &fault.fires)
+        monitored.test_case(&jobs, &fault.fires)
     });
     monitored.promtool(&cases.collect::<Vec<_>>());
 }

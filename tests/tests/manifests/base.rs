@@ -33,20 +33,20 @@ const MONITORING: &str = include_str!("../../../manifests/monitoring/servicemoni
 const KUSTOMIZATION: &str = include_str!("../../../manifests/kustomization.yaml");
 const KIND: &str = include_str!("../../../manifests/kind.yaml");
 const DOCKERFILE: &str = include_str!("../../../Dockerfile");
-const PAGE: &str = include_str!("../../../docs/on-a-cluster.md");
+const CLUSTER_GUIDE: &str = include_str!("../../../docs/on-a-cluster.md");
 /// kubeadm's default `--controllers` for kube-controller-manager. A `controllers` entry in `extraArgs` replaces this default (see kubeadm's
 /// `controlplane/manifests.go`).
 const KUBEADM_CONTROLLERS: [&str; 3] = ["*", "bootstrapsigner", "tokencleaner"];
 
 /// Decodes a manifest, and asserts that it has no unknown fields. An unknown field would be missing when the object is encoded again.
-fn strict<T: DeserializeOwned + Serialize>(object: &Value) -> T {
+fn decode_strictly<T: DeserializeOwned + Serialize>(object: &Value) -> T {
     let typed: T = serde_json::from_value(object.clone()).unwrap();
     assert_eq!(&serde_json::to_value(&typed).unwrap(), object, "a field is unknown or not in canonical form");
     typed
 }
 
 fn deployment() -> Deployment {
-    strict(&serde_saphyr::from_str(DEPLOYMENT).unwrap())
+    decode_strictly(&serde_saphyr::from_str(DEPLOYMENT).unwrap())
 }
 
 fn pod() -> PodSpec {
@@ -87,11 +87,11 @@ fn roles() -> Roles {
     for text in RBAC.split("\n---\n") {
         let object: Value = serde_saphyr::from_str(text).unwrap();
         match object["kind"].as_str().unwrap() {
-            "ServiceAccount" => roles.account = strict(&object),
-            "Role" => roles.role = strict(&object),
-            "RoleBinding" => roles.binding = strict(&object),
-            "ClusterRole" => roles.cluster_role = strict(&object),
-            "ClusterRoleBinding" => roles.cluster_binding = strict(&object),
+            "ServiceAccount" => roles.account = decode_strictly(&object),
+            "Role" => roles.role = decode_strictly(&object),
+            "RoleBinding" => roles.binding = decode_strictly(&object),
+            "ClusterRole" => roles.cluster_role = decode_strictly(&object),
+            "ClusterRoleBinding" => roles.cluster_binding = decode_strictly(&object),
             other => panic!("{other}"),
         }
     }
@@ -121,7 +121,7 @@ fn the_pod_runs_as_the_account_that_has_the_roles() {
 }
 
 #[test]
-fn the_role_names_the_lease_that_leader_election_uses() {
+fn the_role_grants_access_to_the_leader_election_lease() {
     let (args, role) = (run_args().lease, roles().role);
     assert!(args.leader_elect && deployment().spec.replicas == Some(2));
     assert_eq!(role.metadata.namespace.as_ref(), Some(&args.leader_elect_resource_namespace));
@@ -145,19 +145,22 @@ fn the_selectors_find_the_pods() {
 #[test]
 fn the_pod_runs_with_least_privilege() {
     let (pod, container) = (pod(), container());
-    let whole = pod.security_context.unwrap();
+    let pod_context = pod.security_context.unwrap();
     assert_eq!(
-        (whole.run_as_non_root, whole.seccomp_profile.unwrap().type_.as_str()),
+        (pod_context.run_as_non_root, pod_context.seccomp_profile.unwrap().type_.as_str()),
         (Some(true), "RuntimeDefault")
     );
     assert!(DOCKERFILE.contains(&format!(
         "USER {}:{}\n",
-        whole.run_as_user.unwrap(),
-        whole.run_as_group.unwrap()
+        pod_context.run_as_user.unwrap(),
+        pod_context.run_as_group.unwrap()
     )));
-    let own = container.security_context.unwrap();
-    assert_eq!((own.allow_privilege_escalation, own.read_only_root_filesystem), (Some(false), Some(true)));
-    let capabilities = own.capabilities.unwrap();
+    let container_context = container.security_context.unwrap();
+    assert_eq!(
+        (container_context.allow_privilege_escalation, container_context.read_only_root_filesystem),
+        (Some(false), Some(true))
+    );
+    let capabilities = container_context.capabilities.unwrap();
     assert_eq!((capabilities.drop, capabilities.add), (Some(vec!["ALL".to_owned()]), None));
     assert_eq!(pod.enable_service_links, Some(false), "a Service named scm-v would set SCM_V...");
     assert_eq!(pod.priority_class_name.as_deref(), Some("system-cluster-critical"));
@@ -183,9 +186,9 @@ async fn the_process_serves_the_paths_that_the_kubelet_probes() {
     let dir = lab.server.dir.path();
     std::fs::write(dir.join("pod.kubeconfig"), kubeconfig_text(&lab.server.target.url())).unwrap();
     let mut command = tokio::process::Command::new(BINARY);
-    let elsewhere =
+    let is_not_listen_flag =
         |word: &&String| !word.starts_with("--secure-port") && !word.starts_with("--bind-address");
-    command.args(container.args.unwrap().iter().filter(elsewhere));
+    command.args(container.args.unwrap().iter().filter(is_not_listen_flag));
     command.arg("--kubeconfig").arg(dir.join("pod.kubeconfig"));
     let process = start_controllers(command, &dir.join("pod.log")).await.unwrap();
     let output = process.output();
@@ -208,16 +211,16 @@ fn prometheus_finds_the_metrics_and_may_read_them() {
     let objects: Vec<Value> =
         MONITORING.split("\n---\n").map(|text| serde_saphyr::from_str(text).unwrap()).collect();
     let of_kind = |kind: &str| objects.iter().find(|object| object["kind"] == kind).unwrap();
-    let role: ClusterRole = strict(of_kind("ClusterRole"));
+    let role: ClusterRole = decode_strictly(of_kind("ClusterRole"));
     let [rule] = <[_; 1]>::try_from(role.rules.unwrap()).unwrap();
     assert_eq!((rule.verbs, rule.non_resource_urls), (vec!["get".into()], Some(vec!["/metrics".into()])));
-    let binding: ClusterRoleBinding = strict(of_kind("ClusterRoleBinding"));
+    let binding: ClusterRoleBinding = decode_strictly(of_kind("ClusterRoleBinding"));
     assert_eq!(Some(binding.role_ref.name), role.metadata.name);
-    let open = &run_args().serving.authorization_always_allow_paths;
+    let public_paths = &run_args().serving.authorization_always_allow_paths;
     let probed = probes().into_iter().map(|probe| probe.path.unwrap());
-    assert!(probed.map(|path| path.parse().unwrap()).all(|path| open.contains(&path)));
+    assert!(probed.map(|path| path.parse().unwrap()).all(|path| public_paths.contains(&path)));
 
-    let service: Service = strict(of_kind("Service"));
+    let service: Service = decode_strictly(of_kind("Service"));
     let labels = deployment().spec.template.metadata.unwrap().labels.unwrap();
     let spec = service.spec.unwrap();
     assert!(spec.selector.unwrap().iter().all(|(key, value)| labels.get(key) == Some(value)));
@@ -225,9 +228,9 @@ fn prometheus_finds_the_metrics_and_may_read_them() {
     let served = container().ports.unwrap().remove(0);
     assert_eq!((port.target_port, port.port), (served.name.map(IntOrString::String), served.container_port));
     let monitor = &of_kind("ServiceMonitor")["spec"];
-    let own = service.metadata.labels.unwrap();
+    let service_labels = service.metadata.labels.unwrap();
     let wanted = monitor["selector"]["matchLabels"].as_object().unwrap();
-    assert!(wanted.iter().all(|(key, value)| own.get(key).map(String::as_str) == value.as_str()));
+    assert!(wanted.iter().all(|(key, value)| service_labels.get(key).map(String::as_str) == value.as_str()));
     let endpoint = &monitor["endpoints"][0];
     assert_eq!(
         (endpoint["port"].as_str(), endpoint["scheme"].as_str()),
@@ -270,7 +273,7 @@ fn the_manifests_use_the_image_that_the_dockerfile_builds() {
         (replaced.name.as_str(), replaced.new_name.as_str(), replaced.new_tag.as_str()),
         (name, name, tag)
     );
-    for text in [DOCKERFILE, PAGE] {
+    for text in [DOCKERFILE, CLUSTER_GUIDE] {
         assert!(text.contains(&format!("docker build -t {image} .")));
     }
 }
@@ -361,15 +364,17 @@ fn kind_disables_the_controllers_that_the_deployment_runs() {
 }
 
 /// Returns the code blocks of a Markdown page that are in the given language.
-fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+fn code_blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     let fence = format!("```{language}\n");
     page.split(&fence).skip(1).map(|rest| rest.split_once("\n```").unwrap().0).collect()
 }
 
 #[test]
 fn the_cluster_guide_matches_the_manifests() {
-    let configurations: Vec<&str> =
-        blocks(PAGE, "yaml").into_iter().filter(|block| block.contains("ClusterConfiguration")).collect();
+    let configurations: Vec<&str> = code_blocks(CLUSTER_GUIDE, "yaml")
+        .into_iter()
+        .filter(|block| block.contains("ClusterConfiguration"))
+        .collect();
     let versions: Vec<String> = configurations
         .into_iter()
         .map(|block| {
@@ -379,7 +384,7 @@ fn the_cluster_guide_matches_the_manifests() {
         })
         .collect();
     assert_eq!(versions, ["kubeadm.k8s.io/v1beta4", "kubeadm.k8s.io/v1beta3"]);
-    let shell = blocks(PAGE, "sh").join("\n").replace("\\\n", " ");
+    let shell = code_blocks(CLUSTER_GUIDE, "sh").join("\n").replace("\\\n", " ");
     let runs = shell.lines().filter_map(|line| line.trim().strip_prefix("service-controller-manager run"));
     let mut seen = 0;
     for arguments in runs {
@@ -401,13 +406,13 @@ async fn kubectl_applies_the_manifests() {
     let all = lab.ok(&format!("kustomize {manifests}")).await;
     assert_eq!(all.matches("\nkind: ").count(), 7, "{all}");
     // The lab enforces neither RBAC nor PodDisruptionBudgets.
-    let known = all
+    let supported = all
         .split("---\n")
         .filter(|object| !object.contains("rbac.authorization.k8s.io") && !object.contains("policy/v1"));
-    let known = known.collect::<Vec<_>>().join("---\n");
-    let misspelt = known.replace("readOnlyRootFilesystem", "readonlyRootFilesystem");
+    let supported = supported.collect::<Vec<_>>().join("---\n");
+    let misspelt = supported.replace("readOnlyRootFilesystem", "readonlyRootFilesystem");
     has(&lab.refused("apply --validate=strict -f -", &misspelt).await, &["readonlyRootFilesystem"]);
-    let created = lab.ok_with("apply --validate=strict -f -", &known).await;
+    let created = lab.ok_with("apply --validate=strict -f -", &supported).await;
     has(
         &created,
         &["serviceaccount/service-controller-manager ", "deployment.apps/service-controller-manager created"],

@@ -9,9 +9,9 @@ use crate::files::{kustomize, objects, sh};
 
 pub(crate) const CHART: &str = "charts/service-controller-manager";
 pub(crate) const NOTHING: &str = "--set controllers.enabled=false,ledger.enabled=false,webhook.enabled=false";
-const EVERYTHING: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,shadow.enabled=true,monitoring.enabled=true \
+const ENABLE_ALL: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,shadow.enabled=true,monitoring.enabled=true \
     --set controllers.networkPolicy=true,webhook.strict=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
-const RELEASED: &str = "tests/fixtures/chart-0.1.0";
+const LAST_RELEASE: &str = "tests/fixtures/chart-0.1.0";
 
 pub(crate) fn template(flags: &str) -> Result<Vec<Value>, String> {
     sh(&format!("helm template test {CHART} {flags}")).map(|yaml| objects(&yaml))
@@ -79,7 +79,10 @@ fn has_flags(container: &Value, flags: &str) -> bool {
     "--set proxy.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=REPLACE-WITH-API-SERVER-ADDRESS.invalid"
 )]
 #[ignore = "needs helm and kubectl"]
-fn each_switch_renders_its_folder(#[case] folder: &str, #[case] flags: &str) {
+fn each_component_renders_the_same_objects_as_its_kustomize_folder(
+    #[case] folder: &str,
+    #[case] flags: &str,
+) {
     let chart = normalized(template(&format!("{NOTHING} --no-hooks {flags}")).unwrap());
     let folder = normalized(kustomize(folder));
     assert_eq!(chart.keys().collect::<Vec<_>>(), folder.keys().collect::<Vec<_>>());
@@ -101,12 +104,12 @@ fn a_values_file_installs_only_the_load_balancer() {
 /// defaults.
 #[rstest]
 #[ignore = "needs helm"]
-fn the_defaults_of_the_last_release_are_enough(
+fn the_chart_renders_with_the_defaults_of_the_last_release(
     #[values("", ",loadBalancer.enabled=true,endpointHealth.enabled=true")] more: &str,
 ) {
     let (copy, flags) = (tempfile::tempdir().unwrap(), format!("--set monitoring.enabled=true{more}"));
     let yaml = sh(&format!(
-        "cp -RL {CHART}/. '{0}'; cp {RELEASED}/defaults.yaml '{0}/values.yaml'; helm template test '{0}' {flags}",
+        "cp -RL {CHART}/. '{0}'; cp {LAST_RELEASE}/defaults.yaml '{0}/values.yaml'; helm template test '{0}' {flags}",
         copy.path().display()
     ));
     assert_eq!(objects(&yaml.unwrap()), template(&flags).unwrap());
@@ -121,7 +124,7 @@ fn the_chart_ships_the_current_crds() {
 
 #[test]
 #[ignore = "needs helm and kubectl"]
-fn monitoring_renders_its_folder() {
+fn monitoring_renders_the_same_objects_as_its_kustomize_folder() {
     let chart = normalized(template("--set monitoring.enabled=true").unwrap());
     for (name, object) in normalized(kustomize("monitoring")) {
         assert_eq!(chart[&name], object, "{name}");
@@ -132,7 +135,7 @@ fn monitoring_renders_its_folder() {
 #[ignore = "needs helm and kubectl"]
 fn the_config_map_value_renders_the_pod_of_the_proxy_kubeadm_folder() {
     let name = "DaemonSet/service-node-proxy";
-    let (chart, folder) = (normalized(template(EVERYTHING).unwrap()), normalized(kustomize("proxy-kubeadm")));
+    let (chart, folder) = (normalized(template(ENABLE_ALL).unwrap()), normalized(kustomize("proxy-kubeadm")));
     let (chart, folder) = (pod(&chart, name), pod(&folder, name));
     for field in
         ["/volumes", "/containers/0/env", "/containers/0/volumeMounts", "/initContainers/0/volumeMounts"]
@@ -159,7 +162,7 @@ fn the_init_container_has_the_proxys_settings(#[case] values: &str, #[case] flag
 #[test]
 #[ignore = "needs helm"]
 fn the_values_of_the_last_release_keep_their_meaning() {
-    let defaults = format!("-f {RELEASED}/defaults.yaml");
+    let defaults = format!("-f {LAST_RELEASE}/defaults.yaml");
     let with_proxy = "--set proxy.enabled=true,proxy.apiServer.host=api";
     assert_eq!(template(&format!("{defaults} {with_proxy}")), template(with_proxy));
     assert!(
@@ -168,7 +171,7 @@ fn the_values_of_the_last_release_keep_their_meaning() {
             .contains("# WARNING: proxy.clusterCIDRs")
     );
 
-    let chart = normalized(template(&format!("{defaults} -f {RELEASED}/values.yaml")).unwrap());
+    let chart = normalized(template(&format!("{defaults} -f {LAST_RELEASE}/values.yaml")).unwrap());
     for (name, flags, replicas) in [
         ("Deployment/service-controller-manager", "--leader-elect=true", json!(2)),
         ("Deployment/service-ledger", "--repair=report --service-node-port-range=20000-20999", json!(1)),
@@ -212,7 +215,7 @@ fn the_values_of_the_last_release_keep_their_meaning() {
 #[test]
 #[ignore = "needs helm"]
 fn every_object_is_labelled_and_no_pod_matches_another_workloads_selector() {
-    for object in template(&format!("{EVERYTHING} --set commonLabels.team=network")).unwrap() {
+    for object in template(&format!("{ENABLE_ALL} --set commonLabels.team=network")).unwrap() {
         let (name, labels) = (&object["metadata"]["name"], &object["metadata"]["labels"]);
         let standard =
             ["name", "instance", "managed-by"].map(|key| &labels[format!("app.kubernetes.io/{key}")]);
@@ -230,7 +233,7 @@ fn every_object_is_labelled_and_no_pod_matches_another_workloads_selector() {
 
 /// Returns the objects that mention kube-system. Two kinds of mention are ignored: the conditions that exempt the Services in kube-system,
 /// and the reference to the kube-system Namespace, whose UID identifies the cluster.
-fn in_kube_system(objects: &[Value]) -> Vec<String> {
+fn mentioning_kube_system(objects: &[Value]) -> Vec<String> {
     let all = objects.iter().map(Value::to_string);
     all.filter(|object| {
         object.replace("'kube-system'", "").replace(r#"["kube-system"]"#, "").contains("kube-system")
@@ -240,11 +243,11 @@ fn in_kube_system(objects: &[Value]) -> Vec<String> {
 
 #[rstest]
 #[ignore = "needs helm"]
-fn the_chart_moves_to_another_namespace(
+fn the_chart_can_be_installed_in_another_namespace(
     #[values("--namespace 42", "--set-string namespaceOverride=42")] flag: &str,
 ) {
-    let objects = template(&format!("{EVERYTHING} {flag}")).unwrap();
-    assert_eq!(in_kube_system(&objects), [""; 0]);
+    let objects = template(&format!("{ENABLE_ALL} {flag}")).unwrap();
+    assert_eq!(mentioning_kube_system(&objects), [""; 0]);
     let chart = normalized(objects);
     assert_eq!(chart["Deployment/service-ledger"]["metadata"]["namespace"], "42");
     let webhook = &chart["MutatingWebhookConfiguration/service-control-plane"]["webhooks"][0];
@@ -253,7 +256,7 @@ fn the_chart_moves_to_another_namespace(
 
 #[rstest]
 #[ignore = "needs kubectl"]
-fn a_folder_moves_to_another_namespace(
+fn a_kustomize_folder_can_be_installed_in_another_namespace(
     #[values(
         ".",
         "ledger",
@@ -274,12 +277,12 @@ fn a_folder_moves_to_another_namespace(
         printf 'namespace: netplane\nresources: [manifests/{folder}]' >kustomization.yaml; kubectl kustomize",
         overlay.path().display()
     ));
-    assert_eq!(in_kube_system(&objects(&yaml.unwrap())), [""; 0]);
+    assert_eq!(mentioning_kube_system(&objects(&yaml.unwrap())), [""; 0]);
 }
 
 const CONTROLLERS: &str = "Deployment/service-controller-manager";
 const PROXY: &str = "DaemonSet/service-node-proxy";
-const CHECK: &str = "Job/service-node-proxy-check-image-and-flags";
+const PREFLIGHT_JOB: &str = "Job/service-node-proxy-check-image-and-flags";
 const WEBHOOK: &str = "Deployment/service-webhook";
 const LOAD_BALANCER: &str = "Deployment/service-load-balancer";
 const ANNOUNCER: &str = "DaemonSet/service-announcer";
@@ -300,12 +303,12 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
 #[case("proxy.updateStrategy.type=OnDelete", PROXY, "/spec/updateStrategy", json!({"type": "OnDelete"}))]
 #[case("proxy.extraVolumes[0].name=more", PROXY, "~/volumes/1/name", json!("more"))]
 #[case("proxy.extraEnv[0].name=MORE", PROXY, "~/initContainers/0/env/1/name", json!("MORE"))]
-#[case("proxy.extraArgs[0]=--v=2", CHECK, "~/containers/0/args/3", json!("--preflight"))]
-#[case("proxy.preflight=true", CHECK, "/metadata/annotations/helm.sh~1hook", json!("pre-upgrade"))]
-#[case("proxy.podLabels.team=network", CHECK, "/spec/template/metadata/labels/team", json!("network"))]
-#[case("proxy.podAnnotations.team=network", CHECK, "/spec/template/metadata/annotations/team", json!("network"))]
-#[case("proxy.tolerations[0].key=pool", CHECK, "~/tolerations/3/key", json!("pool"))]
-#[case("proxy.tolerations[0].operator=Exists,proxy.tolerations[1].key=node.kubernetes.io/not-ready", CHECK, "~/tolerations", json!([
+#[case("proxy.extraArgs[0]=--v=2", PREFLIGHT_JOB, "~/containers/0/args/3", json!("--preflight"))]
+#[case("proxy.preflight=true", PREFLIGHT_JOB, "/metadata/annotations/helm.sh~1hook", json!("pre-upgrade"))]
+#[case("proxy.podLabels.team=network", PREFLIGHT_JOB, "/spec/template/metadata/labels/team", json!("network"))]
+#[case("proxy.podAnnotations.team=network", PREFLIGHT_JOB, "/spec/template/metadata/annotations/team", json!("network"))]
+#[case("proxy.tolerations[0].key=pool", PREFLIGHT_JOB, "~/tolerations/3/key", json!("pool"))]
+#[case("proxy.tolerations[0].operator=Exists,proxy.tolerations[1].key=node.kubernetes.io/not-ready", PREFLIGHT_JOB, "~/tolerations", json!([
     {"effect": "NoSchedule", "operator": "Exists"},
     {"effect": "NoExecute", "key": "node.kubernetes.io/not-ready", "value": "never"},
     {"effect": "NoExecute", "key": "node.kubernetes.io/unreachable", "value": "never"},
@@ -349,13 +352,13 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
     Value::Null
 )]
 #[ignore = "needs helm"]
-fn a_value_has_its_effect(
+fn a_value_sets_the_expected_field(
     #[case] value: &str,
     #[case] name: &str,
     #[case] field: &str,
     #[case] expected: Value,
 ) {
-    let chart = normalized(template(&format!("{EVERYTHING} --set '{value}'")).unwrap());
+    let chart = normalized(template(&format!("{ENABLE_ALL} --set '{value}'")).unwrap());
     let found = chart[name].pointer(&field.replace("~/", "/spec/template/spec/"));
     assert_eq!(found.unwrap_or(&Value::Null), &expected);
 }
@@ -390,7 +393,7 @@ fn a_value_has_its_effect(
 #[case("ledger.replicas=0", "replicas")]
 #[case("serviceNodePortRange=all", "serviceNodePortRange")]
 #[ignore = "needs helm"]
-fn a_bad_value_is_named(#[case] value: &str, #[case] expected: &str) {
+fn an_invalid_value_is_rejected_with_an_explanation(#[case] value: &str, #[case] expected: &str) {
     let error = template(&format!("--set '{value}'")).unwrap_err();
     assert!(error.contains(expected), "{error}");
 }
@@ -421,7 +424,7 @@ fn manifests_with_windows_line_endings_render_the_same_objects() {
     let rendered = sh(&format!(
         r"cp -RL {CHART}/. '{copy}'
         find '{copy}' -name '*.yaml' -exec sed -i 's/$/\r/' {{}} +
-        helm template test '{copy}' {EVERYTHING}"
+        helm template test '{copy}' {ENABLE_ALL}"
     ));
-    assert_eq!(objects(&rendered.unwrap().replace('\r', "")), template(EVERYTHING).unwrap());
+    assert_eq!(objects(&rendered.unwrap().replace('\r', "")), template(ENABLE_ALL).unwrap());
 }

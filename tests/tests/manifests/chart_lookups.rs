@@ -52,9 +52,9 @@ impl Shell {
 async fn the_chart_takes_its_settings_from_the_cluster() {
     let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
     let shell = Shell::new(&server);
-    rejects_a_wrong_guess(&shell);
+    requires_values_it_cannot_look_up(&shell);
     leaves_an_existing_installation_as_it_is(&shell);
-    uses_a_copy_in_another_namespace(&shell);
+    copies_the_config_map_to_another_namespace(&shell);
     keeps_the_previous_webhook_until_the_new_one_answers(&shell);
     server.stop().await.unwrap();
 }
@@ -63,7 +63,7 @@ async fn the_chart_takes_its_settings_from_the_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
 async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
-    const USE: &str = r#"
+    const CREATE_DEPENDENT_OBJECTS: &str = r#"
     kubectl create service loadbalancer web --tcp=80
     kubectl patch service web --subresource=status -p '{"status": {"conditions": [{"type": "service-control-plane.io/AddressAssigned",
         "status": "True", "reason": "Assigned", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}}'
@@ -85,7 +85,7 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
     shell.run(&upgrade(&[proxy, load_balancer, health].concat())).unwrap();
     shell.prints(&dry_run(proxy), &["kind: DaemonSet"], &["service-announcer"]);
 
-    shell.run(USE).unwrap();
+    shell.run(CREATE_DEPENDENT_OBJECTS).unwrap();
     shell.fails(&upgrade(&[load_balancer, health].concat()), "start kube-proxy first");
     shell.fails(&upgrade(&[proxy, health].concat()), "set loadBalancer.enabled=false");
     shell.fails(&upgrade(&[proxy, load_balancer].concat()), "set endpointHealth.enabled=false");
@@ -142,7 +142,7 @@ async fn a_node_selector_that_would_stop_every_working_pod_is_rejected() {
 /// own permissions.
 #[tokio::test]
 #[ignore = "needs root, helm, kubectl and KUBEBUILDER_ASSETS"]
-async fn the_rendered_check_brings_the_permissions_that_the_preflight_needs() {
+async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
     const PREFLIGHT: &str = concat!(
         "token=$(kubectl -n kube-system create token service-node-proxy-check)
         kubectl config view --raw >$KUBECONFIG.check; trap 'rm $KUBECONFIG.check' EXIT
@@ -194,7 +194,7 @@ async fn the_rendered_check_brings_the_permissions_that_the_preflight_needs() {
     server.stop().await.unwrap();
 }
 
-fn rejects_a_wrong_guess(shell: &Shell) {
+fn requires_values_it_cannot_look_up(shell: &Shell) {
     shell.fails("upgrade netplane", "proxy.apiServer.host is required");
     shell.fails(
         "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: one}' 'spec: {podCIDR: 192.168.1.0/24}' |
@@ -222,7 +222,7 @@ fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
     );
 }
 
-fn uses_a_copy_in_another_namespace(shell: &Shell) {
+fn copies_the_config_map_to_another_namespace(shell: &Shell) {
     shell.prints("kube_proxy ipvs; upgrade netplane --dry-run=server", &["mode: ipvs"], &[]);
     shell.fails(
         "kube_proxy nftables; kubectl label namespace old pod-security.kubernetes.io/enforce=baseline; upgrade old",

@@ -6,7 +6,7 @@ use service_tests::require;
 use crate::files::{kustomize, objects, read, sh};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const INSTALLED: &str = "/usr/local/bin/service-controller-manager";
+const INSTALLED_BINARY: &str = "/usr/local/bin/service-controller-manager";
 const UNIT: &str = "manifests/control-plane/service-controller-manager.service";
 
 fn static_pod() -> Value {
@@ -40,18 +40,18 @@ fn the_unit_has_the_command_and_the_kubeconfig_of_the_static_pod() {
     let setting = |prefix: &str| unit.lines().find_map(|line| line.strip_prefix(prefix)).unwrap();
     let command = setting("ExecStart=")
         .replace("${CREDENTIALS_DIRECTORY}/kubeconfig", setting("LoadCredential=kubeconfig:"));
-    let arguments: Vec<&str> = command.strip_prefix(INSTALLED).unwrap().split_whitespace().collect();
+    let arguments: Vec<&str> = command.strip_prefix(INSTALLED_BINARY).unwrap().split_whitespace().collect();
     assert_eq!(json!(arguments), static_pod()["containers"][0]["args"]);
 }
 
 #[test]
 #[ignore = "needs kubectl"]
-fn their_user_has_exactly_the_permissions_of_the_deployment() {
-    let (theirs, deployment) = (objects(&read("manifests/control-plane/rbac.yaml")), kustomize(""));
+fn the_control_plane_user_has_the_same_permissions_as_the_deployment() {
+    let (control_plane, deployment) = (objects(&read("manifests/control-plane/rbac.yaml")), kustomize(""));
     for kind in ["ClusterRole", "Role"] {
         let rules =
             |all: &[Value]| all.iter().find(|object| object["kind"] == kind).unwrap()["rules"].clone();
-        assert_eq!(rules(&theirs), rules(&deployment), "{kind}");
+        assert_eq!(rules(&control_plane), rules(&deployment), "{kind}");
     }
 }
 
@@ -62,7 +62,7 @@ fn systemd_accepts_the_unit() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("service-controller-manager.service");
     // `systemd-analyze` requires that the unit's program exists.
-    std::fs::write(&file, read(UNIT).replace(INSTALLED, BINARY)).unwrap();
+    std::fs::write(&file, read(UNIT).replace(INSTALLED_BINARY, BINARY)).unwrap();
     // Without `--recursive-errors=no`, an unknown setting does not affect the exit status.
     let result = sh(&format!("systemd-analyze verify --recursive-errors=no '{}'", file.display()));
     assert_eq!(result, Ok(String::new()));

@@ -44,12 +44,12 @@ fn the_dockerfile_uses_the_workspaces_toolchain() {
 }
 
 #[test]
-fn both_builds_configure_the_image_alike() {
-    let only = |keyword| instructions(keyword).concat();
-    let list = |keyword| serde_json::from_str::<Value>(&only(keyword)).unwrap();
+fn the_dockerfile_and_the_test_image_have_the_same_configuration() {
+    let argument_of = |keyword| instructions(keyword).concat();
+    let list = |keyword| serde_json::from_str::<Value>(&argument_of(keyword)).unwrap();
     let dockerfile = serde_json::json!({
-        "User": only("USER"),
-        "ExposedPorts": {format!("{}/tcp", only("EXPOSE")): {}},
+        "User": argument_of("USER"),
+        "ExposedPorts": {format!("{}/tcp", argument_of("EXPOSE")): {}},
         "Entrypoint": list("ENTRYPOINT"),
         "Cmd": list("CMD"),
     });

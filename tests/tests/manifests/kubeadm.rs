@@ -49,7 +49,7 @@ fn upgrade(shell: &Shell, version: &str) {
 }
 
 /// Runs a step of the guide, without the commands that wait for pods.
-fn follow(shell: &Shell, heading: &str) {
+fn run_guide_step(shell: &Shell, heading: &str) {
     let page = guide::page("on-a-cluster.md");
     let block = page.split_once(&format!("### {heading}\n")).unwrap().1.split("```").nth(1).unwrap();
     let commands: Vec<&str> = block.lines().skip(1).filter(|line| !line.contains("--timeout")).collect();
@@ -65,7 +65,7 @@ fn assert_kube_proxy(shell: &Shell, version: &str, runs: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kubeadm, kubectl and KUBEBUILDER_ASSETS"]
-async fn kubeadm_leaves_kube_proxy_stopped_until_the_move_back() {
+async fn kubeadm_upgrade_leaves_kube_proxy_stopped_until_it_is_enabled_again() {
     require::programs(&["kubeadm", "kubectl"]);
     let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
     let shell = Shell::new(&server);
@@ -73,15 +73,15 @@ async fn kubeadm_leaves_kube_proxy_stopped_until_the_move_back() {
     let configuration =
         || shell.run("kubectl -n kube-system get configmap kubeadm-config -o jsonpath={.data}").unwrap();
     let original = configuration();
-    follow(&shell, "2. Stop kube-proxy");
-    follow(&shell, "2. Start kube-proxy");
+    run_guide_step(&shell, "2. Stop kube-proxy");
+    run_guide_step(&shell, "2. Start kube-proxy");
     assert_eq!(configuration(), original);
 
     // An upgrade rewrites the setting that disables kube-proxy in another format, and the guide's steps must handle that format too.
-    follow(&shell, "2. Stop kube-proxy");
+    run_guide_step(&shell, "2. Stop kube-proxy");
     upgrade(&shell, "v1.34.1");
     assert_kube_proxy(&shell, "v1.34.0", false);
-    follow(&shell, "2. Start kube-proxy");
+    run_guide_step(&shell, "2. Start kube-proxy");
     assert_kube_proxy(&shell, "v1.34.1", true);
     assert_eq!(configuration(), original.replace("v1.34.0", "v1.34.1"));
     upgrade(&shell, "v1.34.2");

@@ -101,13 +101,13 @@ async fn the_role_matches_the_requests_of_the_controllers() {
     let rejected: Vec<&RequestAttributes> = requests.iter().filter(|request| !rules.allow(request)).collect();
     assert!(rejected.is_empty(), "the role does not allow {rejected:#?}");
     // The lab handles these resources itself, in the transaction that writes a Service, so the controllers need not request them here.
-    let of_the_server = ["ipaddresses", "nodeports", "services", "events"];
+    let handled_by_lab = ["ipaddresses", "nodeports", "services", "events"];
     let used: BTreeSet<String> =
         requests.iter().map(|a| format_permission(a.verb, &a.group, &a.resource)).collect();
     let unused: Vec<String> = rules
         .all()
         .into_iter()
-        .filter(|rule| !used.contains(rule) && !of_the_server.iter().any(|name| rule.ends_with(name)))
+        .filter(|rule| !used.contains(rule) && !handled_by_lab.iter().any(|name| rule.ends_with(name)))
         .collect();
     assert_eq!(unused, [] as [&str; 0], "permissions that no request used");
 }

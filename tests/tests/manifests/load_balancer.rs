@@ -16,7 +16,7 @@ fn the_folder_installs_the_crd_without_owning_it() {
 }
 
 #[test]
-fn a_second_announcer_fits_on_a_node_and_neither_is_privileged() {
+fn two_announcers_can_run_on_one_node_without_privileged_mode() {
     let spec = &objects(&read("manifests/load-balancer/announcer.yaml"))[0]["spec"];
     assert_eq!(spec["updateStrategy"]["rollingUpdate"], json!({"maxSurge": 1, "maxUnavailable": 0}));
     let container = &spec["template"]["spec"]["containers"][0];

@@ -47,20 +47,20 @@ async fn rendered(folder: &str) -> Vec<Value> {
     read(&String::from_utf8(output.stdout).unwrap())
 }
 
-fn all<T: DeserializeOwned>(objects: &[Value], kind: &str) -> Vec<T> {
+fn decode_all<T: DeserializeOwned>(objects: &[Value], kind: &str) -> Vec<T> {
     let of_kind = objects.iter().filter(|object| object["kind"] == kind);
     of_kind.map(|object| serde_json::from_value(object.clone()).unwrap()).collect()
 }
 
 /// The pod template of the Deployment or DaemonSet among these objects.
-fn pods(objects: &[Value]) -> PodTemplateSpec {
-    let deployments = all::<Deployment>(objects, "Deployment").into_iter().map(|d| d.spec.template);
-    let daemons = all::<DaemonSet>(objects, "DaemonSet").into_iter().map(|d| d.spec.template);
+fn pod_template(objects: &[Value]) -> PodTemplateSpec {
+    let deployments = decode_all::<Deployment>(objects, "Deployment").into_iter().map(|d| d.spec.template);
+    let daemons = decode_all::<DaemonSet>(objects, "DaemonSet").into_iter().map(|d| d.spec.template);
     deployments.chain(daemons).next().unwrap()
 }
 
 fn arguments(objects: &[Value]) -> Vec<String> {
-    pods(objects).spec.unwrap().containers.remove(0).args.unwrap()
+    pod_template(objects).spec.unwrap().containers.remove(0).args.unwrap()
 }
 
 fn run_args(objects: &[Value]) -> RunArgs {
@@ -83,8 +83,11 @@ async fn every_folder_renders_unique_objects_and_its_service_account() {
         assert_eq!(names.len(), objects.len(), "{folder}: duplicate object");
         let accounts: Vec<&Value> = objects.iter().filter(|o| o["kind"] == "ServiceAccount").collect();
         if folder != "crds" {
-            let pods = pods(&objects).spec.unwrap();
-            assert_eq!(accounts[0]["metadata"]["name"].as_str(), pods.service_account_name.as_deref());
+            let pod_template = pod_template(&objects).spec.unwrap();
+            assert_eq!(
+                accounts[0]["metadata"]["name"].as_str(),
+                pod_template.service_account_name.as_deref()
+            );
         }
     }
 }
@@ -112,14 +115,14 @@ fn policies_select_the_pods_and_open_the_served_ports() {
         ("endpoint-health/deployment.yaml", "endpoint-health/deployment.yaml"),
     ] {
         let (policies, workload) = (policies.split(' ').flat_map(file).collect::<Vec<_>>(), file(workload));
-        let pods = pods(&workload);
-        let labels = pods.metadata.unwrap().labels.unwrap();
-        let policy = all::<NetworkPolicy>(&policies, "NetworkPolicy").remove(0).spec.unwrap();
+        let pod_template = pod_template(&workload);
+        let labels = pod_template.metadata.unwrap().labels.unwrap();
+        let policy = decode_all::<NetworkPolicy>(&policies, "NetworkPolicy").remove(0).spec.unwrap();
         assert_eq!(policy.policy_types.unwrap(), ["Ingress"], "egress is not restricted");
-        let budgets = all::<PodDisruptionBudget>(&policies, "PodDisruptionBudget");
-        let of_budgets = budgets.into_iter().map(|budget| budget.spec.unwrap());
+        let budgets = decode_all::<PodDisruptionBudget>(&policies, "PodDisruptionBudget");
+        let budget_specs = budgets.into_iter().map(|budget| budget.spec.unwrap());
         let mut selectors = vec![policy.pod_selector.unwrap()];
-        for budget in of_budgets {
+        for budget in budget_specs {
             assert_eq!(budget.min_available, Some(IntOrString::Int(1)));
             selectors.push(budget.selector.unwrap());
         }
@@ -137,7 +140,7 @@ fn policies_select_the_pods_and_open_the_served_ports() {
                 other => panic!("{other:?}"),
             })
             .collect();
-        let served = pods.spec.unwrap().containers.remove(0).ports.unwrap();
+        let served = pod_template.spec.unwrap().containers.remove(0).ports.unwrap();
         assert_eq!(open, served.into_iter().map(|port| port.container_port).collect());
     }
 }
@@ -153,19 +156,21 @@ fn service_monitors_select_the_metrics_port_of_their_pods() {
         ("endpoint-health", "endpoint-health/deployment.yaml"),
     ] {
         let objects = file(&format!("{folder}/monitoring.yaml"));
-        let service: Service = all(&objects, "Service").remove(0);
-        let pods = pods(&file(workload));
-        let (labels, spec) = (pods.metadata.unwrap().labels.unwrap(), service.spec.unwrap());
+        let service: Service = decode_all(&objects, "Service").remove(0);
+        let pod_template = pod_template(&file(workload));
+        let (labels, spec) = (pod_template.metadata.unwrap().labels.unwrap(), service.spec.unwrap());
         assert!(spec.selector.unwrap().iter().all(|(key, value)| labels.get(key) == Some(value)));
         let port = spec.ports.unwrap().remove(0);
-        let served = pods.spec.unwrap().containers.remove(0).ports.unwrap();
+        let served = pod_template.spec.unwrap().containers.remove(0).ports.unwrap();
         let target = served.into_iter().find(|served| served.name.as_deref() == Some("metrics")).unwrap();
         assert_eq!(port.target_port, Some(IntOrString::String("metrics".into())));
         assert_eq!(port.port, target.container_port);
         let monitor = &objects.iter().find(|object| object["kind"] == "ServiceMonitor").unwrap()["spec"];
-        let own = service.metadata.labels.unwrap();
+        let service_labels = service.metadata.labels.unwrap();
         let wanted = monitor["selector"]["matchLabels"].as_object().unwrap();
-        assert!(wanted.iter().all(|(key, value)| own.get(key).map(String::as_str) == value.as_str()));
+        assert!(
+            wanted.iter().all(|(key, value)| service_labels.get(key).map(String::as_str) == value.as_str())
+        );
         assert_eq!(
             (monitor["endpoints"][0]["port"].as_str(), monitor["endpoints"][0]["scheme"].as_str()),
             (port.name.as_deref(), Some(if folder == "proxy" { "http" } else { "https" }))

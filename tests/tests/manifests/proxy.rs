@@ -41,8 +41,8 @@ fn the_arguments_of_the_daemon_set_parse() {
     assert_eq!(args.hostname_override.as_deref(), Some("one"));
     assert!(KUSTOMIZATION.contains("--cluster-cidr="), "pod traffic is recognised by its CIDR");
     assert!(!args.instead.cleanup && !args.instead.dry_run);
-    let named = container().env.unwrap();
-    let node = named.iter().find(|of| of.name == "NODE_NAME").unwrap();
+    let variables = container().env.unwrap();
+    let node = variables.iter().find(|entry| entry.name == "NODE_NAME").unwrap();
     let field = node.value_from.as_ref().unwrap().field_ref.as_ref().unwrap();
     assert_eq!(field.field_path, "spec.nodeName");
 }
@@ -52,7 +52,7 @@ fn the_proxy_runs_on_every_node_with_host_network_and_net_admin() {
     let pod = daemon_set().spec.template.spec.unwrap();
     assert_eq!(pod.host_network, Some(true));
     let tolerated = pod.tolerations.unwrap();
-    assert!(tolerated.iter().any(|of| of.operator.as_deref() == Some("Exists") && of.key.is_none()));
+    assert!(tolerated.iter().any(|entry| entry.operator.as_deref() == Some("Exists") && entry.key.is_none()));
     let context = container().security_context.unwrap();
     assert_eq!(context.capabilities.unwrap().add.unwrap(), ["NET_ADMIN"]);
 }

@@ -23,12 +23,12 @@ fn table() -> BTreeMap<String, Vec<String>> {
     let rows = page.lines().filter(|line| line.starts_with("| ") && line.contains("`service-"));
     let row = |line: &str| {
         let cells: Vec<String> = line.split('|').skip(2).map(str::to_owned).collect();
-        (quoted(&cells[0]).pop_first().unwrap(), cells[1..].to_vec())
+        (backticked_names(&cells[0]).pop_first().unwrap(), cells[1..].to_vec())
     };
     rows.map(row).collect()
 }
 
-fn quoted(cell: &str) -> BTreeSet<String> {
+fn backticked_names(cell: &str) -> BTreeSet<String> {
     cell.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
@@ -50,7 +50,7 @@ fn resources(rules: &[Value], has_verb: impl Fn(&str) -> bool) -> BTreeSet<Strin
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
-async fn the_security_page_is_true() {
+async fn the_security_page_matches_the_installed_components() {
     let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
     let shell = Shell::new(&server);
     shell.run(INSTALL).unwrap();
@@ -74,7 +74,7 @@ fn accounts_write_only_what_the_table_lists(shell: &Shell, except: &[&str]) {
                 && !resource.ends_with("reviews")
                 && !resource.ends_with("/finalizers")
         });
-        let mut listed = quoted(&cells[0]);
+        let mut listed = backticked_names(&cells[0]);
         listed.retain(|resource| !except.contains(&&**resource));
         assert_eq!(written, listed, "{account}");
     }
@@ -91,7 +91,7 @@ fn pods_run_as_the_table_says(shell: &Shell) {
         let capabilities = &pod["containers"][0]["securityContext"]["capabilities"];
         let added: BTreeSet<String> = serde_json::from_value(capabilities["add"].clone()).unwrap_or_default();
         assert_eq!(capabilities["drop"], json!(["ALL"]), "{account}");
-        assert_eq!(added, quoted(runs_as), "{account}");
+        assert_eq!(added, backticked_names(runs_as), "{account}");
         assert_eq!(pod["securityContext"]["runAsNonRoot"] == true, runs_as.contains("Non-root"), "{account}");
         assert_eq!(pod["hostNetwork"] == true, runs_as.contains("host network"), "{account}");
     }

@@ -24,7 +24,7 @@ fn the_chart_installs_this_version() {
 }
 
 #[test]
-fn manifests_scripts_and_guides_name_this_image() {
+fn manifests_scripts_and_guides_use_the_current_image_tag() {
     let pattern = r"(service-controller-manager[:-]|newTag: )[0-9]+\.[0-9.]*[0-9]";
     let found = sh(&format!("grep -roE '{pattern}' manifests hack docs Dockerfile README.md")).unwrap();
     assert!(found.contains("manifests/kustomization.yaml") && found.contains("hack/kind-up.sh"), "{found}");

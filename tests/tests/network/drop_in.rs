@@ -11,8 +11,8 @@ use rstest::rstest;
 use service_tests::{cli::user::has, eventually::eventually, measure::series, require};
 
 use crate::node::{
-    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, OBJECTS, connect, from_client, get, inside, sh, until,
-    until_logged, until_status,
+    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, OBJECTS, connect, from_client, get, in_namespace, sh,
+    until, until_logged, until_status,
 };
 
 #[rstest]
@@ -42,7 +42,7 @@ async fn a_configuration_has_the_effect_that_it_has_on_kube_proxy(
         (sources, connect("127.0.0.1:30077").ok(), get("[::1]:10256/healthz").ends_with("200"), sysctls())
     };
     let initial = sysctls();
-    let upstream = node.kube_proxy().await;
+    let upstream = node.start_kube_proxy().await;
     let (expected, metrics) = (observe(), series::families(&get(METRICS)));
     assert!(expected.0[0].is_some(), "{}", upstream.output());
     upstream.terminate().await.unwrap();
@@ -51,7 +51,7 @@ async fn a_configuration_has_the_effect_that_it_has_on_kube_proxy(
         for (name, value) in initial.lines().filter_map(|line| line.split_once(':')) {
             std::fs::write(format!("/proc/sys/net/{name}"), value).unwrap();
         }
-        let ours = node.ours(flags).await;
+        let ours = node.start_our_proxy(flags).await;
         assert_eq!(observe(), expected, "{flags}");
         assert!(!ours.output().contains("WARN"), "{}", ours.output());
         let found = series::families(&get(METRICS));
@@ -88,9 +88,9 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
             .collect();
         assert_eq!(left, [":KUBE-KUBELET-CANARY - [0:0]"]);
     };
-    let upstream = node.kube_proxy().await;
+    let upstream = node.start_kube_proxy().await;
     let (stop, stopped) = mpsc::channel::<()>();
-    let traffic = inside("client", move || {
+    let traffic = in_namespace("client", move || {
         let mut results = Vec::new();
         while stopped.recv_timeout(Duration::from_millis(2)) == Err(mpsc::RecvTimeoutError::Timeout) {
             results.extend([CLUSTER_IP, NODE_PORT].map(connect));
@@ -99,15 +99,15 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
     });
     upstream.terminate().await.unwrap();
     for flags in ["--rule-layout=shared", ""] {
-        node.ours(flags).await.terminate().await.unwrap();
+        node.start_our_proxy(flags).await.terminate().await.unwrap();
         assert_no_iptables_rules_but(&["KUBE-FIREWALL", "KUBE-FORWARD"]);
         has(&sh(&format!("{BINARY} proxy --show-endpoints default/web")), &["10.244.1.2:8080"]);
     }
     if mode == "iptables" {
-        node.ours("--backend=iptables").await.terminate().await.unwrap();
+        node.start_our_proxy("--backend=iptables").await.terminate().await.unwrap();
         assert!(!sh("nft list tables").contains("kube-proxy"));
     }
-    let upstream = node.kube_proxy().await;
+    let upstream = node.start_kube_proxy().await;
     drop(stop);
     let (passed, failed): (Vec<_>, Vec<_>) = traffic.join().unwrap().into_iter().partition(Result::is_ok);
     assert!(failed.is_empty() && !passed.is_empty(), "{failed:?}");
@@ -126,7 +126,7 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
 #[ignore = "needs root, kubectl and network tools"]
 async fn localhost_node_ports_do_not_expose_loopback(#[case] flags: &str) {
     let node = Node::start().await;
-    node.ours(flags).await.terminate().await.unwrap();
+    node.start_our_proxy(flags).await.terminate().await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:9999").unwrap();
     thread::spawn(move || listener.incoming().for_each(drop));
     sh("ip netns exec client sh -c 'echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet'");
@@ -150,7 +150,7 @@ async fn a_rule_that_iptables_rejects_affects_only_its_service() {
         r#"cd {}; printf '#!/bin/sh\nsed "s/-m recent/-m absent/" | iptables-nft-restore "$@"' >iptables-restore; chmod +x iptables-restore"#,
         node.dir.path().display()
     ));
-    let ours = node.ours("--backend=iptables").await;
+    let ours = node.start_our_proxy("--backend=iptables").await;
     has(&ours.output(), &["failed to program a Service", "default/sticky"]);
     assert!(from_client(NODE_PORT).is_some());
     node.lab.ok(r#"patch service sticky -p {"spec":{"sessionAffinity":"None"}}"#).await;
@@ -161,7 +161,7 @@ async fn a_rule_that_iptables_rejects_affects_only_its_service() {
 #[ignore = "needs root, kubectl and network tools"]
 async fn rules_that_cannot_be_removed_are_reported() {
     let node = Node::start().await;
-    node.ours("--backend=iptables").await.terminate().await.unwrap();
+    node.start_our_proxy("--backend=iptables").await.terminate().await.unwrap();
     sh("iptables -P FORWARD DROP; iptables-legacy -t nat -N KUBE-SERVICES");
     // Simulate the container image, which contains no iptables tools.
     let mut ours = node.spawn("env", &format!("PATH=/nonexistent {BINARY} proxy"));
@@ -182,7 +182,7 @@ async fn mode_ipvs_replaces_the_leftovers_of_kube_proxy() {
         for chain in SERVICES NODE-PORT MARK-MASQ; do iptables -t nat -N KUBE-$chain; done
         iptables -t nat -A KUBE-SERVICES -j KUBE-NODE-PORT; iptables -t nat -A KUBE-NODE-PORT -j KUBE-MARK-MASQ");
     node.configure("mode: ipvs\nipvs: {scheduler: lc, strictARP: true}", "");
-    let ours = node.ours("").await;
+    let ours = node.start_our_proxy("").await;
     has(&ours.output(), &["removed kube-ipvs0", "answering ARP"]);
     assert_eq!(sh("cd /proc/sys/net/ipv4/conf/all; cat arp_ignore arp_announce"), "1\n2\n");
     assert_eq!(ours.output().matches("using round robin").count(), 1);
@@ -195,7 +195,7 @@ async fn mode_ipvs_replaces_the_leftovers_of_kube_proxy() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn a_drain_serves_no_node_port_on_a_service_address() {
+async fn node_ports_are_closed_on_service_addresses_while_ipvs_drains() {
     let node = Node::start().await;
     sh("ip link add kube-ipvs0 type bridge; ip addr add 10.96.0.77/32 dev kube-ipvs0");
     // While this socket is open, the proxy keeps the address on kube-ipvs0.
@@ -207,7 +207,7 @@ async fn a_drain_serves_no_node_port_on_a_service_address() {
     let (_, in_other_mode) =
         node.spawn(BINARY, "proxy --preflight --proxy-mode=nftables").ended().await.unwrap();
     has(&in_other_mode, &[warning]);
-    let ours = node.ours("").await;
+    let ours = node.start_our_proxy("").await;
     assert_eq!(from_client("10.96.0.77:30077"), None);
     assert!(from_client(CLUSTER_IP).is_some() && from_client(NODE_PORT).is_some());
     has(&ours.output(), &["draining IPVS"]);
@@ -231,7 +231,7 @@ async fn a_scheduler_that_cannot_be_used_gets_one_event() {
         node.lab.ok("get events -o yaml").await.matches(&format!("reason: {reason}")).count()
     };
     annotate("fastest").await;
-    let first = node.ours("").await;
+    let first = node.start_our_proxy("").await;
     eventually("the Event", async || (events("InvalidScheduler").await > 0).then_some(())).await;
     assert!(from_client(NODE_PORT).is_some());
     node.lab.ok(r#"patch service web -p {"spec":{"externalIPs":["198.51.100.77"]}}"#).await;
@@ -242,7 +242,7 @@ async fn a_scheduler_that_cannot_be_used_gets_one_event() {
     first.terminate().await.unwrap();
     // The second proxy simulates another node that finds the same problem.
     annotate("fastest").await;
-    let second = node.ours("--backend=iptables").await;
+    let second = node.start_our_proxy("--backend=iptables").await;
     has(&second.output(), &["invalid value \"fastest\""]);
     annotate("source-hash").await;
     eventually("the Event", async || (events("UnsupportedScheduler").await > 0).then_some(())).await;
@@ -254,7 +254,7 @@ async fn a_scheduler_that_cannot_be_used_gets_one_event() {
 #[ignore = "needs root, kubectl and network tools"]
 async fn an_announced_address_refuses_unused_ports() {
     let node = Node::start().await;
-    let _ours = node.ours("").await;
+    let _ours = node.start_our_proxy("").await;
     node.lab.ok(r#"patch service web -p {"spec":{"type":"LoadBalancer"}}"#).await;
     let status = serde_json::json!({"status": {"loadBalancer": {"ingress": [{"ip": "198.51.100.7"}]}, "conditions": [{
         "type": service_allocators::load_balancer::ASSIGNED_CONDITION, "status": "True", "reason": "Assigned", "message": "",
@@ -264,16 +264,16 @@ async fn an_announced_address_refuses_unused_ports() {
     node.lab.ok(&format!("patch service web --subresource=status --type=merge -p {status}")).await;
     until("the address works", || from_client("198.51.100.7:80").is_some()).await;
     // The node's default route leads back to this client.
-    let unused = inside("client", || connect("198.51.100.7:81")).join().unwrap();
+    let unused = in_namespace("client", || connect("198.51.100.7:81")).join().unwrap();
     assert_eq!(unused.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
 }
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn health_follows_the_node_and_taken_ports_are_retried() {
+async fn health_checks_reflect_node_changes_and_ports_in_use_are_retried() {
     let node = Node::start().await;
     let taken = ["127.0.0.1:10249", "0.0.0.0:30078"].map(|address| TcpListener::bind(address).unwrap());
-    let mut ours = node.ours("--sync-period=1h").await;
+    let mut ours = node.start_our_proxy("--sync-period=1h").await;
     for (suffix, status) in [("", "503"), ("-", "200")] {
         node.lab.ok(&format!("taint node n1 ToBeDeletedByClusterAutoscaler:NoSchedule{suffix}")).await;
         until_status("127.0.0.1:10256/healthz", status).await;
@@ -334,11 +334,11 @@ async fn a_health_check_node_port_responds_in_both_families() {
     let spec =
         r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30078}}"#;
     node.lab.ok(&format!("patch service web -p {spec}")).await;
-    let upstream = node.kube_proxy().await;
+    let upstream = node.start_kube_proxy().await;
     until_status(OVER_IPV6, "200").await;
     let expected = [OVER_IPV4, OVER_IPV6].map(get);
     upstream.terminate().await.unwrap();
-    let _ours = node.ours("").await;
+    let _ours = node.start_our_proxy("").await;
     assert_eq!([OVER_IPV4, OVER_IPV6].map(get), expected);
 
     // The health check of a dual-stack Service reports the endpoints of each IP family separately, and this Service has no IPv6 endpoints.
@@ -369,9 +369,9 @@ async fn a_first_sync_that_keeps_failing_is_unhealthy() {
 #[ignore = "needs root, kubectl and network tools"]
 async fn a_udp_client_recovers_after_a_firewall_reload(#[case] flags: &str) {
     let node = Node::start().await;
-    let ours = node.ours(flags).await;
+    let ours = node.start_our_proxy(flags).await;
     let [server, client] = ["pod", "client"]
-        .map(|name| inside(name, || UdpSocket::bind("0.0.0.0:8080").unwrap()).join().unwrap());
+        .map(|name| in_namespace(name, || UdpSocket::bind("0.0.0.0:8080").unwrap()).join().unwrap());
     server.set_nonblocking(true).unwrap();
     let arrives = || client.send_to(b"x", "10.96.0.77:53").is_ok() && server.recv(&mut [0]).is_ok();
     ours.signal("STOP").await.unwrap();

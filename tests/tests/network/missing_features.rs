@@ -15,7 +15,7 @@ const STARTUP: &str = "127.0.0.1:10300/startupz";
 const READY: &str = "127.0.0.1:10300/readyz";
 const HASHED: &str = "10.96.0.78:80";
 /// Together with `web`, this Service makes the proxy use every nftables expression that it can generate.
-const EVERYTHING: &str = "
+const HASHED_SERVICE: &str = "
 apiVersion: v1
 kind: Service
 metadata: {name: hashed, annotations: {service-control-plane.io/scheduler: source-hash}}
@@ -46,11 +46,11 @@ fn expected(part: &str) -> (&'static str, bool) {
     }
 }
 
-async fn node_with_everything() -> Node {
+async fn node_using_every_feature() -> Node {
     let node = Node::start().await;
     sh("ip -n pod addr add 10.244.1.3/24 dev eth0
         ip netns exec pod nft 'add table ip t; add chain ip t c { type nat hook prerouting priority 0; }; add rule ip t c dnat to 10.244.1.2'");
-    node.lab.ok_with("create -f -", EVERYTHING).await;
+    node.lab.ok_with("create -f -", HASHED_SERVICE).await;
     let conditions = ["AddressAssigned", "Announced"].map(|kind| {
         serde_json::json!({"type": format!("service-control-plane.io/{kind}"), "status": "True", "reason": "Test", "message": "",
             "lastTransitionTime": "2026-01-01T00:00:00Z"})
@@ -80,7 +80,7 @@ fn warnings(log: &str) -> Vec<&str> {
 async fn a_missing_kernel_feature_disables_only_itself_or_leaves_the_previous_rules(
     #[values("kube-proxy", "shared")] layout: &str,
 ) {
-    let node = node_with_everything().await;
+    let node = node_using_every_feature().await;
     let flags = format!("{FLAGS} --rule-layout={layout}");
     let mut observed = node.spawn_without("none", &flags);
     until_logged(&mut observed, SERVING).await;
@@ -93,7 +93,7 @@ async fn a_missing_kernel_feature_disables_only_itself_or_leaves_the_previous_ru
     );
     let (optional, required): (Vec<&str>, Vec<&str>) = parts.into_iter().partition(|part| expected(part).1);
 
-    node.ours("--backend=iptables").await.terminate().await.unwrap();
+    node.start_our_proxy("--backend=iptables").await.terminate().await.unwrap();
     let previous = sh("nft -s list ruleset");
     for part in required {
         let (option, _) = expected(part);
@@ -131,7 +131,7 @@ async fn a_missing_kernel_feature_disables_only_itself_or_leaves_the_previous_ru
 #[ignore = "needs root, kubectl, kube-proxy, Python and network tools"]
 async fn a_waiting_proxy_that_could_not_take_over_does_not_start() {
     let node = Node::start().await;
-    let upstream = node.kube_proxy().await;
+    let upstream = node.start_kube_proxy().await;
     let mut ours = node.spawn_without("numgen", FLAGS);
     until_logged(&mut ours, WAITING).await;
     until("the option in /startupz", || get(STARTUP).contains("CONFIG_NFT_NUMGEN")).await;
@@ -167,7 +167,7 @@ async fn the_previous_rules_stay_while_they_serve_a_rejected_service() {
             .await;
     };
     set_policy("Local").await;
-    node.kube_proxy().await.terminate().await.unwrap();
+    node.start_kube_proxy().await.terminate().await.unwrap();
     // When node ports are only on the primary address, only the traffic policy Local needs the `fib` expression.
     let _ours = node.spawn_without("fib", &format!("{FLAGS} --nodeport-addresses=primary"));
     until("the Service in /readyz", || get(READY).contains("default/web")).await;
@@ -181,9 +181,9 @@ async fn the_previous_rules_stay_while_they_serve_a_rejected_service() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, Python and network tools"]
-async fn the_preflight_names_the_cause_and_changes_nothing() {
+async fn the_preflight_reports_each_problem_and_changes_nothing() {
     let node = Node::start().await;
-    let serving = node.ours(FLAGS).await;
+    let serving = node.start_our_proxy(FLAGS).await;
     let before = sh("nft -a list ruleset");
     for (missing, flags, passes, text) in [
         ("nothing", "--rule-layout=shared", true, "the proxy can run on node n1"),

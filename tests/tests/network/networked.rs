@@ -12,7 +12,7 @@ use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long a command may take to have its effect.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 const PODS: &str = "
 apiVersion: v1
 kind: Pod
@@ -69,7 +69,7 @@ pub(crate) async fn curl(url: &str) -> (String, Option<i32>) {
 
 /// Repeats a request until it has had each of the `wanted` responses.
 pub(crate) async fn until_responses(url: &str, wanted: &[&str]) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut missing: Vec<&str> = wanted.to_vec();
     while !missing.is_empty() {
         let (response, code) = curl(url).await;
@@ -108,15 +108,15 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
     // The host is not a pod: its requests to the cluster IP reach both pods, which see a node's address as the source.
     until_responses("http://10.96.0.77/", &["hello from one", "hello from two"]).await;
     // A pod's requests keep their source address, and the pod can resolve Services by name.
-    let own = lab.ok("get pod client -o jsonpath={.status.podIP}").await;
+    let client_ip = lab.ok("get pod client -o jsonpath={.status.podIP}").await;
     let body = lab.ok("exec client -- curl -s -m 5 http://web/").await;
     has(&body, &["hello from"]);
     let logs = lab.ok("logs one").await + &lab.ok("logs two").await;
-    has(&logs, &["GET /", &own, "192.168.10.2"]);
+    has(&logs, &["GET /", &client_ip, "192.168.10.2"]);
     // With the policy Local, a node that has a pod responds, and the pod sees the host's own address.
     lab.ok(r#"patch service web -p '{"spec":{"externalTrafficPolicy":"Local"}}'"#).await;
     until_responses("http://192.168.10.21:30077/", &["hello from two"]).await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !lab.ok("logs two --tail=1").await.contains("192.168.10.50") {
         assert!(Instant::now() < deadline, "the pod never saw the host's address");
         curl("http://192.168.10.21:30077/").await;
@@ -149,13 +149,13 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
 }
 
 /// Runs a lab that cannot create its network, asserts that it fails, and returns its standard error.
-async fn refused(before: &[&str]) -> String {
+async fn failed_lab_stderr(before: &[&str]) -> String {
     let lab = ["lab", "--nodes", "1", "--network", "--secure-port", "0"];
     let words = [before, &[BINARY], &lab].concat();
     let mut command = Command::new(words[0]);
     service_tests::servers::process::clear_settings(&mut command);
     command.args(&words[1..]).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(PATIENCE, command.output()).await.unwrap().unwrap();
+    let output = tokio::time::timeout(TIMEOUT, command.output()).await.unwrap().unwrap();
     assert!(!output.status.success());
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -165,7 +165,7 @@ async fn refused(before: &[&str]) -> String {
 async fn a_lab_that_cannot_create_its_network_exits_with_an_error() {
     prepare().await;
     let nobody = ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups"];
-    has(&refused(&nobody).await, &["error: --network requires root"]);
+    has(&failed_lab_stderr(&nobody).await, &["error: --network requires root"]);
     // Simulate a host whose network already uses the lab's addresses.
     let name = format!("scm-taken-{}", std::process::id());
     let ip = async |line: &str| run("ip", &line.split(' ').collect::<Vec<_>>()).await.1 == Some(0);
@@ -174,7 +174,8 @@ async fn a_lab_that_cannot_create_its_network_exits_with_an_error() {
         && ip(&format!("-n {name} link add home type veth peer name other")).await
         && ip(&format!("-n {name} address add 192.168.10.7/24 dev home")).await
         && ip(&format!("-n {name} link set home up")).await;
-    let output = if linked { refused(&["ip", "netns", "exec", &name]).await } else { String::new() };
+    let output =
+        if linked { failed_lab_stderr(&["ip", "netns", "exec", &name]).await } else { String::new() };
     ip(&format!("netns del {name}")).await;
     has(
         &output,
@@ -227,7 +228,7 @@ spec:
 
 /// Repeats a kubectl command until it prints `wanted`.
 pub(crate) async fn until_prints(lab: &Lab, line: &str, wanted: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let output = lab.ok(line).await;
         if output.trim() == wanted {
@@ -277,14 +278,15 @@ async fn pods_run_the_commands_in_their_spec() {
     assert_eq!(run("curl", &["-sk", "-m", "5", &dial]).await.0, r#"{"responses":["it","it"]}"#);
 
     // kubectl before 1.31 uses SPDY.
-    let old = [("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false")];
-    let exec = lab.kubectl.run_with(&["exec", "-i", "server", "--", "cat"], "over SPDY", &old).await.unwrap();
+    let spdy_env = [("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false")];
+    let exec =
+        lab.kubectl.run_with(&["exec", "-i", "server", "--", "cat"], "over SPDY", &spdy_env).await.unwrap();
     assert_eq!((exec.out.as_str(), exec.success), ("over SPDY", true), "{}", exec.err);
     let failing = ["exec", "server", "--", "sh", "-c", "echo told >&2; exit 7"];
-    let failed = lab.kubectl.run_with(&failing, "", &old).await.unwrap();
+    let failed = lab.kubectl.run_with(&failing, "", &spdy_env).await.unwrap();
     has(&failed.err, &["told", "exit code 7"]);
-    for env in [&old[..], &[]] {
-        attached(&lab, env, &url).await;
+    for env in [&spdy_env[..], &[]] {
+        check_attach(&lab, env, &url).await;
     }
 
     // A container that exits is restarted.
@@ -295,7 +297,7 @@ async fn pods_run_the_commands_in_their_spec() {
 }
 
 /// Checks that `kubectl attach` shows a container's new output.
-async fn attached(lab: &Lab, env: &[(&str, &str)], url: &str) {
+async fn check_attach(lab: &Lab, env: &[(&str, &str)], url: &str) {
     let mut command = Command::new(&lab.kubectl.program);
     command
         .arg("--kubeconfig")
@@ -306,7 +308,7 @@ async fn attached(lab: &Lab, env: &[(&str, &str)], url: &str) {
     let mut lines =
         tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(child.stdout.take().unwrap()));
     // Nothing signals when kubectl has attached, so repeat the request until its log line appears.
-    let asking = async {
+    let send_requests = async {
         loop {
             run("curl", &["-sk", "-m", "5", &format!("{url}/clientip")]).await;
         }
@@ -320,7 +322,7 @@ async fn attached(lab: &Lab, env: &[(&str, &str)], url: &str) {
         panic!("attach ended");
     };
     tokio::select! {
-        () = asking => {}
-        seen = tokio::time::timeout(PATIENCE, seen) => seen.unwrap(),
+        () = send_requests => {}
+        seen = tokio::time::timeout(TIMEOUT, seen) => seen.unwrap(),
     }
 }

@@ -73,7 +73,7 @@ pub(super) async fn until_status(url: &str, status: &str) {
     until(&format!("{status} from {url}"), || get(url).ends_with(status)).await;
 }
 
-pub(super) fn inside<T: Send + 'static>(
+pub(super) fn in_namespace<T: Send + 'static>(
     namespace: &str,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
@@ -99,7 +99,7 @@ pub(super) fn exchange(address: &str, request: &str, seconds: u64) -> io::Result
 }
 
 pub(super) fn from_client(address: &'static str) -> Option<String> {
-    inside("client", || connect(address).ok()).join().unwrap()
+    in_namespace("client", || connect(address).ok()).join().unwrap()
 }
 
 pub(super) struct Node {
@@ -113,7 +113,7 @@ impl Node {
     /// A node with one pod, one client and the Service `web`.
     pub(super) async fn start() -> Self {
         let node = Self::with(NETWORK, OBJECTS).await;
-        let listener = inside("pod", || TcpListener::bind("10.244.1.2:8080").unwrap()).join().unwrap();
+        let listener = in_namespace("pod", || TcpListener::bind("10.244.1.2:8080").unwrap()).join().unwrap();
         thread::spawn(move || {
             while let Ok((mut stream, peer)) = listener.accept() {
                 let _ = stream.write_all(peer.ip().to_string().as_bytes());
@@ -171,13 +171,13 @@ impl Node {
         ));
     }
 
-    pub(super) async fn ours(&self, flags: &str) -> Process {
+    pub(super) async fn start_our_proxy(&self, flags: &str) -> Process {
         let mut process = self.spawn(BINARY, &format!("proxy {flags}"));
         until_logged(&mut process, SERVING).await;
         process
     }
 
-    pub(super) async fn kube_proxy(&self) -> Process {
+    pub(super) async fn start_kube_proxy(&self) -> Process {
         until_synced(self.spawn_kube_proxy()).await
     }
 
@@ -190,7 +190,7 @@ impl Node {
         self.spawn(link.to_str().unwrap(), "--v=2")
     }
 
-    pub(super) async fn kube_proxy_as(&self, program: &str) -> Process {
+    pub(super) async fn start_kube_proxy_as(&self, program: &str) -> Process {
         until_synced(self.spawn(program, "--v=2")).await
     }
 }

@@ -22,7 +22,7 @@ use tokio::{
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long a change may take to have its effect.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 const OBJECTS: &str = r#"
 apiVersion: v1
 kind: Service
@@ -59,7 +59,7 @@ impl Namespace {
 
     /// Repeats an `nft` command until its output contains all of `has` and none of `lacks`.
     async fn until(&self, words: &[&str], has: &[&str], lacks: &[&str]) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let text = self.nft(words).await;
             let holds =
@@ -131,7 +131,7 @@ fn proxy(namespace: &Namespace, kubeconfig: &Path, node: &str, more: &[&str], lo
 }
 
 async fn until_logged(process: &mut Process, words: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !process.output().contains(words) {
         process.check_running().unwrap();
         assert!(Instant::now() < deadline, "never {words:?} in\n{}", process.output());
@@ -156,28 +156,28 @@ async fn rules_stay_while_the_api_server_is_unreachable() {
     let url = lab.ok("config view -o jsonpath={.clusters[0].cluster.server}").await;
     let port: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let open = start_relay(&namespace, port);
+    let relay = start_relay(&namespace, port);
     // A hundredth of the default sync period, so that many resyncs happen while the API server is unreachable.
     let flags = ["--cluster-cidr", "10.244.0.0/16", "--sync-period", "300ms"];
     let mut ours = proxy(&namespace, &kubeconfig, "k8s-node-1", &flags, &dir.path().join("ours"));
     let table = ["list", "table", "ip", "kube-proxy"];
-    let both =
+    let expected_rules =
         ["10.244.1.2 . 8080", "10.244.2.2 . 8080", "10.96.0.77 . tcp . 80", "tcp . 30077", "192.168.10.20"];
-    namespace.until(&table, &both, &[]).await;
+    namespace.until(&table, &expected_rules, &[]).await;
 
     // The API server stays unreachable for many resyncs. Each resync repairs the rules that another program has changed, and keeps the
     // other rules.
-    drop(open);
+    drop(relay);
     until_logged(&mut ours, "cannot be reached").await;
     for _ in 0..3 {
         namespace.nft(&["flush", "map", "ip", "kube-proxy", "service-ips"]).await;
-        namespace.until(&table, &both, &[]).await;
+        namespace.until(&table, &expected_rules, &[]).await;
     }
     until_logged(&mut ours, "repaired rules that another program changed").await;
 
     // When the API server is reachable again, the proxy applies the changes that it missed.
     lab.ok(r#"patch endpointslice web-1 --type=json -p='[{"op":"remove","path":"/endpoints/1"}]'"#).await;
-    let _open = start_relay(&namespace, port);
+    let _relay = start_relay(&namespace, port);
     namespace.until(&table, &["10.244.1.2 . 8080"], &["10.244.2.2 . 8080"]).await;
 
     // A second proxy, whose Node has no address, reports the missing address and does not change the table.
@@ -209,12 +209,12 @@ async fn the_proxy_exits_with_an_error_without_root() {
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}], "users": [{"name": "u", "user": {}}]});
     let mut file = tempfile::NamedTempFile::new().unwrap();
     std::io::Write::write_all(&mut file, config.to_string().as_bytes()).unwrap();
-    let everybody = std::os::unix::fs::PermissionsExt::from_mode(0o644);
-    std::fs::set_permissions(file.path(), everybody).unwrap();
+    let world_readable = std::os::unix::fs::PermissionsExt::from_mode(0o644);
+    std::fs::set_permissions(file.path(), world_readable).unwrap();
     let flags = ["proxy", "--hostname-override", "x", "--kubeconfig", file.path().to_str().unwrap()];
     let mut command = Command::new("setpriv");
     command.args(nobody).args(flags).kill_on_drop(true);
-    let ended = tokio::time::timeout(PATIENCE, command.output()).await.unwrap().unwrap();
+    let ended = tokio::time::timeout(TIMEOUT, command.output()).await.unwrap().unwrap();
     assert!(!ended.status.success());
     let stderr = String::from_utf8_lossy(&ended.stderr);
     assert!(stderr.contains("requires root or CAP_NET_ADMIN"), "{stderr}");

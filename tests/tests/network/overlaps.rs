@@ -9,10 +9,12 @@ use std::{
 use serde_json::json;
 use service_tests::cli::user::has;
 
-use crate::node::{BINARY, CLUSTER_IP, NETWORK, NODE_PORT, Node, OBJECTS, connect, inside, sh, until_logged};
+use crate::node::{
+    BINARY, CLUSTER_IP, NETWORK, NODE_PORT, Node, OBJECTS, connect, in_namespace, sh, until_logged,
+};
 
 const POD: &str = "10.100.1.2:8080";
-const PODS: &str = "clusterCIDR: 10.100.0.0/16";
+const CLUSTER_CIDR_CONFIG: &str = "clusterCIDR: 10.100.0.0/16";
 /// The connections that work with kube-proxy's mode `iptables`. Each entry is the client's namespace (`None` for the node itself) and the
 /// destination.
 const PATHS: [(Option<&str>, &str); 8] = [
@@ -49,14 +51,14 @@ async fn start_node() -> Node {
     let listen = || TcpListener::bind("0.0.0.0:8080").unwrap();
     serve(listen());
     for namespace in ["pod", "client"] {
-        serve(inside(namespace, listen).join().unwrap());
+        serve(in_namespace(namespace, listen).join().unwrap());
     }
     node
 }
 
 fn failing_paths() -> Vec<(Option<&'static str>, &'static str)> {
     let works = |(from, to): (Option<&str>, &'static str)| match from {
-        Some(namespace) => inside(namespace, move || connect(to).is_ok()).join().unwrap(),
+        Some(namespace) => in_namespace(namespace, move || connect(to).is_ok()).join().unwrap(),
         None => connect(to).is_ok(),
     };
     PATHS.into_iter().filter(|path| !works(*path)).collect()
@@ -66,12 +68,12 @@ fn failing_paths() -> Vec<(Option<&'static str>, &'static str)> {
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
 async fn a_takeover_in_mode_iptables_cuts_off_no_pod_or_host() {
     let node = start_node().await;
-    node.configure(PODS, "");
-    let upstream = node.kube_proxy().await;
+    node.configure(CLUSTER_CIDR_CONFIG, "");
+    let upstream = node.start_kube_proxy().await;
     assert_eq!(failing_paths(), []);
     upstream.terminate().await.unwrap();
     for flags in ["", "--rule-layout=shared", "--backend=iptables"] {
-        let ours = node.ours(flags).await;
+        let ours = node.start_our_proxy(flags).await;
         assert_eq!(failing_paths(), [], "{flags}");
         assert!(!ours.output().contains("ServiceCIDR range"), "{}", ours.output());
         ours.terminate().await.unwrap();
@@ -84,17 +86,17 @@ async fn a_takeover_in_mode_iptables_cuts_off_no_pod_or_host() {
 async fn mode_nftables_warns_of_an_overlap_and_the_other_modes_remove_its_rule() {
     const WARNING: &str = "10.96.0.0/12 overlaps the pod range 10.100.0.0/16";
     let node = start_node().await;
-    node.configure(PODS, "");
+    node.configure(CLUSTER_CIDR_CONFIG, "");
     let (status, output) =
         node.spawn(BINARY, "proxy --proxy-mode=nftables --preflight").ended().await.unwrap();
     assert!(status.success(), "{output}");
     has(&output, &[WARNING]);
     for mode in ["iptables", "ipvs"] {
-        let strict = node.ours("--proxy-mode=nftables").await;
+        let strict = node.start_our_proxy("--proxy-mode=nftables").await;
         has(&strict.output(), &[WARNING]);
         has(&sh("nft list chain ip kube-proxy cluster-ips-check"), &["10.96.0.0/12 drop"]);
         strict.terminate().await.unwrap();
-        node.ours(&format!("--proxy-mode={mode}")).await.terminate().await.unwrap();
+        node.start_our_proxy(&format!("--proxy-mode={mode}")).await.terminate().await.unwrap();
         assert!(connect(POD).is_ok() && connect(CLUSTER_IP).is_ok(), "{mode}");
     }
 }
@@ -104,7 +106,7 @@ async fn mode_nftables_warns_of_an_overlap_and_the_other_modes_remove_its_rule()
 async fn mode_nftables_warns_of_a_service_cidr_that_is_added_later() {
     let node = Node::start().await;
     node.configure("clusterCIDR: 10.244.0.0/16", "");
-    let mut ours = node.ours("--proxy-mode=nftables --sync-period=1s").await;
+    let mut ours = node.start_our_proxy("--proxy-mode=nftables --sync-period=1s").await;
     let cidr = json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": "more"},
         "spec": {"cidrs": ["10.244.0.0/20"]}});
     node.lab.ok_with("create -f -", &cidr.to_string()).await;
@@ -115,11 +117,11 @@ async fn mode_nftables_warns_of_a_service_cidr_that_is_added_later() {
 #[ignore = "needs root, kubectl and network tools"]
 async fn mode_iptables_does_not_masquerade_an_unused_port_of_a_cluster_ip() {
     let node = start_node().await;
-    node.configure(PODS, "");
-    let host = inside("client", || TcpListener::bind("10.96.0.77:8081").unwrap()).join().unwrap();
+    node.configure(CLUSTER_CIDR_CONFIG, "");
+    let host = in_namespace("client", || TcpListener::bind("10.96.0.77:8081").unwrap()).join().unwrap();
     for layout in ["kube-proxy", "shared"] {
-        let ours = node.ours(&format!("--masquerade-all --rule-layout={layout}")).await;
-        let client = inside("pod", || TcpStream::connect("10.96.0.77:8081").unwrap()).join().unwrap();
+        let ours = node.start_our_proxy(&format!("--masquerade-all --rule-layout={layout}")).await;
+        let client = in_namespace("pod", || TcpStream::connect("10.96.0.77:8081").unwrap()).join().unwrap();
         assert_eq!(host.accept().unwrap().1, client.local_addr().unwrap(), "{layout}");
         ours.terminate().await.unwrap();
     }

@@ -6,14 +6,14 @@ use rstest::rstest;
 use service_tests::cli::user::has;
 
 use crate::node::{
-    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, SERVING, connect, from_client, get, inside, sh, until,
-    until_logged, until_status,
+    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, SERVING, connect, from_client, get, in_namespace, sh,
+    until, until_logged, until_status,
 };
 
-const PODS: &str = "--cluster-cidr=10.244.0.0/16";
+const CLUSTER_CIDR_FLAG: &str = "--cluster-cidr=10.244.0.0/16";
 
 /// Checks that the log has exactly one warning, with these parts.
-fn warns_once(log: &str, parts: &[&str]) {
+fn assert_one_warning(log: &str, parts: &[&str]) {
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("WARN")).collect();
     assert_eq!(warnings.len(), 1, "{log}");
     has(warnings[0], parts);
@@ -21,7 +21,7 @@ fn warns_once(log: &str, parts: &[&str]) {
 
 #[rstest]
 #[case::no_range("--cluster-cidr=fd00::/56", "10.244.1.0/24", "no IPv4 range")]
-#[case::node(PODS, "192.168.1.0/24", "podCIDR 192.168.1.0/24 is outside")]
+#[case::node(CLUSTER_CIDR_FLAG, "192.168.1.0/24", "podCIDR 192.168.1.0/24 is outside")]
 #[case::endpoint(
     "--cluster-cidr=192.168.0.0/16",
     "192.168.1.0/24",
@@ -34,7 +34,7 @@ async fn a_wrong_pod_range_is_reported(#[case] flags: &str, #[case] pod_cidr: &s
     node.lab
         .ok(&format!(r#"patch node n1 -p {{"spec":{{"podCIDR":"{pod_cidr}","podCIDRs":["{pod_cidr}"]}}}}"#))
         .await;
-    warns_once(&node.ours(flags).await.output(), &[cause, "set --cluster-cidr"]);
+    assert_one_warning(&node.start_our_proxy(flags).await.output(), &[cause, "set --cluster-cidr"]);
     assert!(from_client(CLUSTER_IP).is_some());
 }
 
@@ -48,7 +48,9 @@ async fn a_proxy_is_ready_only_once_it_knows_its_node() {
         let status = format!(r#"{{"status":{{"addresses":[{addresses}]}}}}"#);
         node.lab.ok(&format!("patch node n2 --subresource=status --type=merge -p {status}")).await;
     };
-    let _ours = node.ours(&format!("{PODS} --proxy-mode=nftables --hostname-override=n2")).await;
+    let _ours = node
+        .start_our_proxy(&format!("{CLUSTER_CIDR_FLAG} --proxy-mode=nftables --hostname-override=n2"))
+        .await;
     assert!(from_client(CLUSTER_IP).is_some());
     has(&get(READY), &["check --hostname-override", "# 503"]);
     has(&get(HEALTH), &["# 503"]);
@@ -71,7 +73,7 @@ async fn a_proxy_is_ready_only_once_it_knows_its_node() {
 #[ignore = "needs root, kubectl and network tools"]
 async fn the_soft_limit_on_open_files_is_raised() {
     let node = Node::start().await;
-    let mut ours = node.spawn("prlimit", &format!("--nofile=16:4096 {BINARY} proxy {PODS}"));
+    let mut ours = node.spawn("prlimit", &format!("--nofile=16:4096 {BINARY} proxy {CLUSTER_CIDR_FLAG}"));
     until_logged(&mut ours, SERVING).await;
     assert_eq!(
         sh(&format!("prlimit --pid {} --nofile --noheadings -o SOFT", ours.id().unwrap())).trim(),
@@ -84,7 +86,10 @@ async fn the_soft_limit_on_open_files_is_raised() {
 async fn a_taken_port_is_reported() {
     let node = Node::start().await;
     let _taken = TcpListener::bind("0.0.0.0:10256").unwrap();
-    warns_once(&node.ours(PODS).await.output(), &["0.0.0.0:10256", "change --healthz-bind-address"]);
+    assert_one_warning(
+        &node.start_our_proxy(CLUSTER_CIDR_FLAG).await.output(),
+        &["0.0.0.0:10256", "change --healthz-bind-address"],
+    );
     assert!(from_client(CLUSTER_IP).is_some());
 }
 
@@ -102,10 +107,10 @@ async fn node_ports_that_a_takeover_closes_are_reported(
     let node = Node::start().await;
     node.use_iptables(variant);
     node.configure(&format!("nodePortAddresses: {served}"), "");
-    node.kube_proxy().await.terminate().await.unwrap();
+    node.start_kube_proxy().await.terminate().await.unwrap();
     node.configure("mode: nftables", "");
-    let log = node.ours(PODS).await.output();
-    warns_once(&log, &[lost, "--nodeport-addresses"]);
+    let log = node.start_our_proxy(CLUSTER_CIDR_FLAG).await.output();
+    assert_one_warning(&log, &[lost, "--nodeport-addresses"]);
     assert!(!log.contains("192.0.2.1"), "{log}");
 }
 
@@ -126,17 +131,17 @@ async fn a_firewall_reload_is_not_mistaken_for_kube_proxy(
 ) {
     let node = Node::start().await;
     let in_dir = |script| sh(&format!("cd {}; {script}", node.dir.path().display()));
-    let upstream = node.kube_proxy().await;
+    let upstream = node.start_kube_proxy().await;
     in_dir("iptables-save >saved");
     upstream.terminate().await.unwrap();
-    let mut ours = node.ours(&format!("{PODS} {flags}")).await;
+    let mut ours = node.start_our_proxy(&format!("{CLUSTER_CIDR_FLAG} {flags}")).await;
     in_dir(reload);
     until_logged(&mut ours, remedy).await;
     until_status(METRICS, "200").await;
     until("only our rules are left", || sh("iptables-save").contains("KUBE-SVC") != flags.is_empty()).await;
     assert!(from_client(NODE_PORT).is_some());
     until_status("127.0.0.1:10256/readyz", "200").await;
-    warns_once(&ours.output(), &["firewall", remedy]);
+    assert_one_warning(&ours.output(), &["firewall", remedy]);
 }
 
 #[rstest]
@@ -155,8 +160,9 @@ async fn a_failing_family_does_not_hold_up_the_other(#[case] flags: &str, #[case
     node.lab.ok(&format!("patch service web -p {spec}")).await;
     let mut ours = node.spawn(BINARY, &format!("proxy --sync-period=1h {flags}"));
     until_logged(&mut ours, "failed to sync").await;
-    let bind =
-        |name, address: &'static str| inside(name, move || UdpSocket::bind(address).unwrap()).join().unwrap();
+    let bind = |name, address: &'static str| {
+        in_namespace(name, move || UdpSocket::bind(address).unwrap()).join().unwrap()
+    };
     let client = bind("client", "0.0.0.0:0");
     for (ip, server, node_name, status) in
         [("10.244.1.2", "10.244.1.2:8080", "n1", "200"), ("10.244.1.3", "10.244.1.3:8080", "n2", "503")]
@@ -187,13 +193,13 @@ async fn settings_of_newer_kube_proxies_are_honoured() {
         )
     };
     node.configure("mode: nftables\nnodePortAddresses: [all, primary]", "");
-    node.ours("").await.terminate().await.unwrap();
+    node.start_our_proxy("").await.terminate().await.unwrap();
     assert_eq!(reachable(), ([true; 3], false));
     let gates = "{AllowServiceExternalIPs: false, KubeProxyNFTablesLocalhostNodePorts: true}";
     node.configure(
         &format!("mode: nftables\nnodePortAddresses: [primary, localhost]\nfeatureGates: {gates}"),
         "",
     );
-    let _ours = node.ours("").await;
+    let _ours = node.start_our_proxy("").await;
     assert_eq!(reachable(), ([false, true, false], true));
 }

@@ -16,7 +16,7 @@ use crate::networked::{prepare, until_prints};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const FLAGS: [&str; 3] = ["--nodes", "1", "--network"];
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Runs a script outside the pods, in the test's private mount namespace.
 async fn on_host(script: &str) -> String {
@@ -157,7 +157,7 @@ async fn a_container_keeps_its_files_and_processes_until_it_terminates() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl and setpriv"]
-async fn pods_have_their_resolver_if_the_hosts_is_a_link_into_run() {
+async fn pods_get_their_resolv_conf_when_the_host_file_is_a_symlink_into_run() {
     let kubectl = prepare().await;
     on_host("mount -t tmpfs tmpfs /etc; ln -s ../run/absent/stub-resolv.conf /etc/resolv.conf").await;
     let lab = Lab::start(BINARY, kubectl, &FLAGS).await;
@@ -168,7 +168,7 @@ async fn pods_have_their_resolver_if_the_hosts_is_a_link_into_run() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl, setpriv and script"]
-async fn interactive_sessions_fail_with_an_alternative() {
+async fn interactive_sessions_fail_and_suggest_an_alternative() {
     require::programs(&["script"]);
     let lab = Lab::start(BINARY, prepare().await, &FLAGS).await;
     create_pod(&lab, "client", json!({"image": "nginx"})).await;
@@ -190,7 +190,7 @@ async fn interactive_sessions_fail_with_an_alternative() {
         let mut child =
             terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         let _keyboard = child.stdin.take();
-        let output = tokio::time::timeout(PATIENCE, child.wait_with_output()).await.expect(line).unwrap();
+        let output = tokio::time::timeout(TIMEOUT, child.wait_with_output()).await.expect(line).unwrap();
         has(&String::from_utf8_lossy(&output.stdout), &["kubectl exec POD -- curl"]);
         assert!(!output.status.success(), "{line}: {output:?}");
     }

@@ -69,8 +69,12 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     viewer.screenshot("why-dark").await;
     viewer.browser.press(&["Escape"]).await.unwrap();
     viewer.until("!document.querySelector('dialog').open").await;
-    let elsewhere = "performance.getEntriesByType('resource').filter((one) => !one.name.startsWith(location.origin)).map((one) => one.name)";
-    assert_eq!(viewer.value(elsewhere).await, json!([]), "the web UI sends no request to another origin");
+    let foreign_requests = "performance.getEntriesByType('resource').filter((one) => !one.name.startsWith(location.origin)).map((one) => one.name)";
+    assert_eq!(
+        viewer.value(foreign_requests).await,
+        json!([]),
+        "the web UI sends no request to another origin"
+    );
     viewer.end().await;
 }
 
@@ -104,8 +108,8 @@ async fn the_service_and_reconcile_views_show_live_changes() {
     viewer.screenshot("service-light").await;
     viewer.browser.set_viewport(390, 844, true).await.unwrap();
     viewer.screenshot("service-narrow-dark").await;
-    let wide = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
-    assert_eq!(viewer.value(wide).await, true, "a narrow window needs no scrolling sideways");
+    let fits_window = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
+    assert_eq!(viewer.value(fits_window).await, true, "a narrow window needs no scrolling sideways");
     viewer.browser.set_viewport(1400, 1100, false).await.unwrap();
     // The view shows the deletion of a pod without a reload.
     viewer
@@ -129,7 +133,7 @@ async fn the_service_and_reconcile_views_show_live_changes() {
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn the_maps_show_reserved_and_cooling_values() {
+async fn the_maps_show_values_that_are_reserved_or_cooling_down() {
     let viewer = Viewer::start(&[]).await;
     viewer.browser.set_viewport(1400, 1000, false).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "banks"}, "spec": {
@@ -235,7 +239,7 @@ async fn a_user_without_a_session_is_asked_for_a_token() {
     // The server rejects the requests that were sent before the sign-in. It also rejects the invalid Service name, and that rejection may
     // arrive at any time.
     let is_invalid_name = |error: &str| error.contains("/web%252") && error.contains("status of 400");
-    viewer.end_despite(|error| error.contains("status of 401") || is_invalid_name(error)).await;
+    viewer.end_ignoring_errors(|error| error.contains("status of 401") || is_invalid_name(error)).await;
 }
 
 #[rstest::rstest]
@@ -268,11 +272,11 @@ async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[c
                 "location.hash === '{hash}' && document.querySelectorAll('main h1').length === 1"
             ))
             .await;
-        let nameless = "[...document.querySelectorAll('button, a, input, select, [role=application], [role=table], main section')].filter((one) => \
+        let unlabelled = "[...document.querySelectorAll('button, a, input, select, [role=application], [role=table], main section')].filter((one) => \
             !(one.textContent.trim() || one.getAttribute('aria-label') || one.labels?.length)).map((one) => one.outerHTML)";
-        assert_eq!(viewer.value(nameless).await, json!([]), "{hash}");
-        let twice = "[...document.querySelectorAll('[id]')].map((one) => one.id).filter((id, at, all) => all.indexOf(id) !== at)";
-        assert_eq!(viewer.value(twice).await, json!([]), "{hash}");
+        assert_eq!(viewer.value(unlabelled).await, json!([]), "{hash}");
+        let duplicate_ids = "[...document.querySelectorAll('[id]')].map((one) => one.id).filter((id, at, all) => all.indexOf(id) !== at)";
+        assert_eq!(viewer.value(duplicate_ids).await, json!([]), "{hash}");
         let levels = "[...document.querySelectorAll('main h1, main h2, main h3')].map((one) => Number(one.tagName[1]))";
         let levels: Vec<i64> = serde_json::from_value(viewer.value(levels).await).unwrap();
         assert!(levels[0] == 1 && levels.windows(2).all(|pair| pair[1] <= pair[0] + 1), "{hash}: {levels:?}");
@@ -306,8 +310,8 @@ async fn the_javascript_model_computes_addresses_cells_and_problems() {
     let addresses = "['10.96.0.1', '::', '::1', 'fd00:10:96::1', '1:0:0:2::3', '2001:db8::1:0:0:1', '1:2:3:4:5:6:7:8'].filter((text) => { \
         const { family, number } = m.parseAddress(text); return m.formatAddress(family, number) !== text; })";
     assert_eq!(viewer.browser.run(&model(addresses)).await.unwrap(), json!([]));
-    let none = "['10.96.0', '256.1.1.1', '1::2::3', ':', 'g::1', '1:2:3:4:5:6:7:8:9', ''].filter((text) => m.parseAddress(text) !== null)";
-    assert_eq!(viewer.browser.run(&model(none)).await.unwrap(), json!([]));
+    let wrongly_accepted = "['10.96.0', '256.1.1.1', '1::2::3', ':', 'g::1', '1:2:3:4:5:6:7:8:9', ''].filter((text) => m.parseAddress(text) !== null)";
+    assert_eq!(viewer.browser.run(&model(wrongly_accepted)).await.unwrap(), json!([]));
     let parts = "(() => { const range = { cidr: 'fd00::/64', usable: '18446744073709551615', band: 256 }; \
         const space = m.addressSpace('k', range, {}, [], []); \
         return [m.window_(space), m.window_(space, 0n, 1n << 53n), m.window_(space, 0n, 512n)].map((view) => [view.cells, Number(view.bits)]); })()";

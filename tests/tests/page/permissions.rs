@@ -40,7 +40,7 @@ async fn a_service_is_shown_and_explained_with_the_default_role() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs kube-apiserver, kubectl and curl"]
-async fn the_guide_admits_a_viewer_who_cannot_see_the_variables_of_a_pod() {
+async fn a_user_set_up_by_the_guide_has_access_but_cannot_see_pod_environments() {
     require::programs(&["kubectl", "curl"]);
     let server = ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap();
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();

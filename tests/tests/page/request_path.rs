@@ -55,7 +55,7 @@ async fn viewer_with_load_balancer(host: Host) -> Viewer {
 #[case::run(Host::Run)]
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn the_path_follows_a_rollout_and_breaks_where_the_fault_is(#[case] host: Host) {
+async fn the_request_path_updates_during_a_rollout_and_marks_the_failing_step(#[case] host: Host) {
     let viewer = viewer_with_load_balancer(host).await;
     viewer.go("#/service/default/web").await;
     // Each pod has an endpoint in both IP families, and is drawn once.
@@ -103,7 +103,7 @@ async fn the_path_follows_a_rollout_and_breaks_where_the_fault_is(#[case] host: 
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn slices_are_drawn_to_their_limit_and_no_finding_contradicts_the_pods() {
+async fn slice_bars_show_capacity_and_findings_agree_with_pod_readiness() {
     let viewer = Viewer::start(&["--nodes=1", "--max-endpoints-per-slice=4"]).await;
     viewer.browser.set_viewport(1400, 900, false).await.unwrap();
     viewer.create("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})).await;

@@ -20,7 +20,7 @@ use tokio::{
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const RANGES: &[&str] = &["10.96.0.0/16", "fd00:10:96::/112"];
 /// How long to wait for the effect of a change.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// The prefix of the link in the lab's output.
 const LINK: &str = "Web UI: ";
 
@@ -41,7 +41,7 @@ fn anonymous_client(target: &Target) -> Client {
 pub(crate) struct Events {
     body: Incoming,
     text: String,
-    kept: Vec<(String, Value)>,
+    buffered: Vec<(String, Value)>,
 }
 
 impl Events {
@@ -49,19 +49,19 @@ impl Events {
         let request = Request::builder().uri("/page/events").body(Bytes::new()).unwrap();
         let response = client.open(request).await.unwrap();
         assert_eq!(response.status(), 200);
-        Self { body: response.into_body(), text: String::new(), kept: Vec::new() }
+        Self { body: response.into_body(), text: String::new(), buffered: Vec::new() }
     }
 
     /// Waits for the first event of this name whose data satisfies `holds`. Consumes the event, and returns its data.
     pub(crate) async fn until(&mut self, name: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let found = self.kept.iter().position(|(of, data)| of == name && holds(data));
+            let found = self.buffered.iter().position(|(event_name, data)| event_name == name && holds(data));
             if let Some(at) = found {
-                return self.kept.remove(at).1;
+                return self.buffered.remove(at).1;
             }
             let Ok(frame) = timeout_at(deadline, self.body.frame()).await else {
-                panic!("no matching {name} event arrived; got {:#?}", self.kept);
+                panic!("no matching {name} event arrived; got {:#?}", self.buffered);
             };
             let frame = frame.expect("the web UI closed its event stream").unwrap();
             self.text += &String::from_utf8_lossy(frame.data_ref().unwrap());
@@ -70,7 +70,7 @@ impl Events {
                 let data = line("data: ").and_then(|data| serde_json::from_str(data).ok());
                 let event = (line("event: ").unwrap_or_default().to_owned(), data.unwrap_or(Value::Null));
                 let rest = rest.to_owned();
-                self.kept.push(event);
+                self.buffered.push(event);
                 self.text = rest;
             }
         }
@@ -83,9 +83,9 @@ pub(crate) async fn rows(client: &Client, events: &mut Events, kinds: &[&str]) -
     loop {
         let (code, all) = client.get("/page/data").await.unwrap();
         assert_eq!(code, 200, "{all}");
-        let is_read = |kind: &Value| kind["state"] != "reading";
+        let is_loaded = |kind: &Value| kind["state"] != "reading";
         if kinds.iter().all(|kind| all["kinds"][kind]["state"] == "current")
-            && all["kinds"].as_object().is_some_and(|kinds| kinds.values().all(is_read))
+            && all["kinds"].as_object().is_some_and(|kinds| kinds.values().all(is_loaded))
         {
             return all;
         }
@@ -106,9 +106,9 @@ async fn the_printed_link_works_once_and_grants_access_only_to_the_web_ui() {
     assert_eq!(index.code, 200);
     assert!(index.headers["content-security-policy"].to_str().unwrap().starts_with("default-src 'none'"));
     assert_eq!(send(&client, "GET", "/page/data", &[]).await.code, 401);
-    let begun = send(&client, "GET", "/page/session", &[("page-key", key)]).await;
-    assert_eq!(begun.code, 204);
-    let cookie = begun.headers["set-cookie"].to_str().unwrap();
+    let session_response = send(&client, "GET", "/page/session", &[("page-key", key)]).await;
+    assert_eq!(session_response.code, 204);
+    let cookie = session_response.headers["set-cookie"].to_str().unwrap();
     let cookie = ("cookie", cookie.split(';').next().unwrap());
     assert_eq!(send(&client, "GET", "/page/data", &[cookie]).await.code, 200);
     assert_eq!(
@@ -194,12 +194,12 @@ async fn the_web_ui_of_run_admits_only_users_that_the_api_server_authorizes() {
         command.arg("run").arg(format!("--kubeconfig={}", kubeconfig.display())).args(more);
         let process = start_controllers(command, &dir.join("run.log")).await.unwrap();
         let target = secure_port(&process).unwrap();
-        let holder = Client::new(Target { token: lab.server.target.token.clone(), ..target.clone() });
-        assert_eq!(send(&holder, "GET", "/page/", &[]).await.code, code);
+        let authorized = Client::new(Target { token: lab.server.target.token.clone(), ..target.clone() });
+        assert_eq!(send(&authorized, "GET", "/page/", &[]).await.code, code);
         assert_eq!(process.output().contains(&format!("{}/page/", target.url())), code == 200);
         if code == 200 {
-            let mut events = Events::follow(&holder).await;
-            let all = rows(&holder, &mut events, &["services", "servicecidrs"]).await;
+            let mut events = Events::follow(&authorized).await;
+            let all = rows(&authorized, &mut events, &["services", "servicecidrs"]).await;
             assert_eq!(all["rows"]["services"][0]["name"], "kubernetes");
             for path in [
                 "app.js",
@@ -215,7 +215,7 @@ async fn the_web_ui_of_run_admits_only_users_that_the_api_server_authorizes() {
                 "object/services/default/kubernetes",
                 "object/servicecidrs/kubernetes",
             ] {
-                let response = send(&holder, "GET", &format!("/page/{path}"), &[]).await;
+                let response = send(&authorized, "GET", &format!("/page/{path}"), &[]).await;
                 assert_eq!(response.code, 200, "{path}: {response:?}");
             }
             let client = anonymous_client(&target);
@@ -228,8 +228,8 @@ async fn the_web_ui_of_run_admits_only_users_that_the_api_server_authorizes() {
                 "other paths still require authorization"
             );
             let token = format!("Bearer {}", lab.server.target.token.as_deref().unwrap());
-            let begun = send(&client, "GET", "/page/session", &[("authorization", &token)]).await;
-            let cookie = begun.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
+            let session_response = send(&client, "GET", "/page/session", &[("authorization", &token)]).await;
+            let cookie = session_response.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
             assert_eq!(send(&client, "GET", "/page/data", &[("cookie", cookie)]).await.code, 200);
             assert_eq!(
                 send(&client, "GET", "/metrics", &[("cookie", cookie)]).await.code,

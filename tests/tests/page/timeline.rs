@@ -61,7 +61,7 @@ async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case]
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn the_chart_keeps_a_short_outage_visible_and_names_as_text() {
+async fn the_chart_keeps_a_short_outage_visible_and_escapes_html_in_names() {
     let viewer = Viewer::start(&[]).await;
     viewer.open().await;
     let (day, markup) = (86_400_000, "<img src=x>");

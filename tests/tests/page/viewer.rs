@@ -123,11 +123,11 @@ impl Viewer {
 
     /// Checks that the browser logged no errors, and stops everything.
     pub(crate) async fn end(self) {
-        self.end_despite(|_| false).await;
+        self.end_ignoring_errors(|_| false).await;
     }
 
     /// Like [`end`](Self::end), for a test that causes errors on purpose.
-    pub(crate) async fn end_despite(self, is_expected: impl Fn(&str) -> bool) {
+    pub(crate) async fn end_ignoring_errors(self, is_expected: impl Fn(&str) -> bool) {
         let mut console_errors = self.browser.console_errors().await.unwrap();
         console_errors.retain(|error| !is_expected(error));
         assert!(console_errors.is_empty(), "{console_errors:#?}");

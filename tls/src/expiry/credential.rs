@@ -89,8 +89,8 @@ impl Credential {
         match self.renewal {
             Renewal::Plugin => self.validity.not_after,
             // cert-manager renews after two thirds of the lifetime, and the kubelet after at most nine tenths.
-            _ if self.lifetime() <= SHORT_LIFETIME => self.before_end(self.lifetime() / 10),
-            _ => self.before_end(NOTICE_PERIOD),
+            _ if self.lifetime() <= SHORT_LIFETIME => self.before_expiry(self.lifetime() / 10),
+            _ => self.before_expiry(NOTICE_PERIOD),
         }
     }
 
@@ -112,7 +112,7 @@ impl Credential {
         self.validity.not_after.duration_since(self.validity.not_before)
     }
 
-    pub(super) fn before_end(&self, duration: SignedDuration) -> Timestamp {
+    pub(super) fn before_expiry(&self, duration: SignedDuration) -> Timestamp {
         self.validity.not_after.saturating_sub(duration).unwrap_or(Timestamp::MIN)
     }
 

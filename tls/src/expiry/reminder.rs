@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::credential::{Credential, NOTICE_PERIOD, Renewal};
 
 /// How often a notice is repeated.
-const REPEAT: SignedDuration = SignedDuration::from_hours(24);
+const REPEAT_INTERVAL: SignedDuration = SignedDuration::from_hours(24);
 /// A credential with at most this lifetime is too short-lived to be renewed by hand.
 const AUTOMATIC_LIFETIME: SignedDuration = SignedDuration::from_hours(48);
 
@@ -46,7 +46,7 @@ impl Reminder {
         // The clock may have been set back since the last notice.
         let is_repetition = self
             .last_notice
-            .is_some_and(|(last, at)| last == notice && now.duration_since(at).abs() < REPEAT);
+            .is_some_and(|(last, at)| last == notice && now.duration_since(at).abs() < REPEAT_INTERVAL);
         if is_repetition {
             return None;
         }
@@ -60,7 +60,7 @@ impl Reminder {
             return Some(Notice::Expired);
         }
         let first_warning =
-            if self.is_renewed { credential.renewal_due() } else { credential.before_end(NOTICE_PERIOD) };
+            if self.is_renewed { credential.renewal_due() } else { credential.before_expiry(NOTICE_PERIOD) };
         (now > first_warning).then_some(Notice::ExpiresSoon)
     }
 }

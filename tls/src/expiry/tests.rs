@@ -30,11 +30,11 @@ fn credential(start: i64, lifetime: i64, renewal: Renewal) -> Credential {
 fn the_first_warning_depends_on_the_lifetime_and_the_source(
     #[case] lifetime: i64,
     #[case] renewal: Renewal,
-    #[case] ahead: i64,
+    #[case] lead_time: i64,
 ) {
     let mut reminder = Reminder::new(credential(0, lifetime, renewal), &[]);
-    assert_eq!(reminder.take_notice(at(lifetime - ahead - 1)), None);
-    assert_eq!(reminder.take_notice(at(lifetime - ahead + 1)), Some(Notice::ExpiresSoon));
+    assert_eq!(reminder.take_notice(at(lifetime - lead_time - 1)), None);
+    assert_eq!(reminder.take_notice(at(lifetime - lead_time + 1)), Some(Notice::ExpiresSoon));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn the_certificate_of_a_plugin_is_logged_only_once_it_has_expired() {
 }
 
 #[test]
-fn fault_names_the_file_and_the_date() {
+fn fault_message_includes_the_file_and_the_date() {
     let fault = |now| credential(DAY, DAY, Renewal::Manual).fault(at(now));
     assert_eq!(
         fault(0).unwrap(),

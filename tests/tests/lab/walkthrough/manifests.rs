@@ -30,7 +30,7 @@ spec:
 ";
 
 /// Returns a Service for the Deployment, with the given name and additional spec fields.
-pub(crate) fn service(name: &str, more: &str) -> String {
+pub(crate) fn service(name: &str, extra_spec: &str) -> String {
     format!(
         "
 apiVersion: v1
@@ -42,7 +42,7 @@ metadata:
     app.kubernetes.io/name: hello
     app.kubernetes.io/instance: hello
 spec:
-  {more}
+  {extra_spec}
   selector:
     app.kubernetes.io/name: hello
     app.kubernetes.io/instance: hello

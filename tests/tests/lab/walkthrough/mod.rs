@@ -21,7 +21,7 @@ const THREE_READY: &str = "
 {ip} ready=true serving=true terminating=false
 ";
 
-async fn a_service_and_its_address(session: &Session) {
+async fn create_service(session: &Session) {
     session
         .shows_with("kubectl apply -f -", DEPLOYMENT, "namespace/demo created\ndeployment.apps/hello created")
         .await;
@@ -60,7 +60,7 @@ const ENDPOINT_YAML: &str = "
       namespace: demo
       uid: {uid}";
 
-async fn endpoints_behind_it(session: &Session) {
+async fn list_endpoints(session: &Session) {
     session
         .eventually_shows(
             "kubectl -n demo get endpointslices -l kubernetes.io/service-name=hello",
@@ -125,7 +125,7 @@ hello   {ip}:8080,{ip}:8080,{ip}:8080   {age}
         .await;
 }
 
-async fn configuration_of_the_proxy(session: &Session) {
+async fn read_proxy_configuration(session: &Session) {
     session
         .shows(
             "kubectl -n kube-system create configmap kube-proxy \
@@ -226,8 +226,8 @@ hello-{id}-{id}   1/1     Running   0          {age}   {ip}   k8s-node-{number} 
 ",
         )
         .await;
-    let one_is_not = format!("{THREE_READY}{{ip}} ready=false serving=false terminating=false");
-    session.eventually_shows_unordered(CONDITIONS, &one_is_not).await;
+    let with_unready_pod = format!("{THREE_READY}{{ip}} ready=false serving=false terminating=false");
+    session.eventually_shows_unordered(CONDITIONS, &with_unready_pod).await;
     session
         .eventually_shows(
             "kubectl -n demo get events --field-selector reason=Unhealthy",
@@ -274,7 +274,7 @@ async fn a_pod_that_terminates(session: &Session) {
     session.eventually_shows(CONDITIONS, THREE_READY).await;
 }
 
-async fn endpoints_by_hand(session: &Session) {
+async fn create_manual_slice(session: &Session) {
     let apply = "kubectl apply -f -";
     session.shows_with(apply, LEGACY, "service/legacy-api created").await;
     session
@@ -356,7 +356,7 @@ registry         ExternalName   <none>       ghcr.io       <none>    {age}
         .await;
 }
 
-async fn addresses_as_objects(session: &Session) {
+async fn list_ip_addresses(session: &Session) {
     session
         .shows(
             "kubectl get servicecidrs",
@@ -431,17 +431,17 @@ NAME        PARENTREF
 #[ignore = "needs kubectl"]
 async fn the_session_matches_its_transcript() {
     let session = Session::start(program().await).await;
-    a_service_and_its_address(&session).await;
-    endpoints_behind_it(&session).await;
-    configuration_of_the_proxy(&session).await;
+    create_service(&session).await;
+    list_endpoints(&session).await;
+    read_proxy_configuration(&session).await;
     node_ports_and_load_balancers(&session).await;
     scaling(&session).await;
     a_pod_that_is_not_ready(&session).await;
     a_pod_that_terminates(&session).await;
-    endpoints_by_hand(&session).await;
+    create_manual_slice(&session).await;
     traffic_policies(&session).await;
     headless_and_external_names(&session).await;
-    addresses_as_objects(&session).await;
+    list_ip_addresses(&session).await;
     cleaning_up(&session).await;
     session.person.server.stop().await.unwrap();
 }

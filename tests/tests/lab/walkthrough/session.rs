@@ -14,7 +14,7 @@ use service_tests::cli::user::Person;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long pods and controllers may take to react to a command.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A running lab and a kubectl client for it. The output of kubectl is compared with a transcript.
 pub(crate) struct Session {
@@ -62,7 +62,7 @@ impl Session {
     }
 
     async fn repeat(&self, line: &str, holds: impl Fn(&str) -> Result<(), Mismatch>) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let output = self.run(line, "").await;
             let text = output.err + &output.out;

@@ -8,9 +8,9 @@ use serde_json::json;
 use service_tests::{cli::user::has, eventually::eventually};
 use tokio::time::sleep;
 
-use super::lan::{V4, V6, only_answering, reached, responders};
+use super::lan::{V4, V6, responders, until_only_responder, until_reached};
 use super::site::{METALLB, POOLS, SERVICES, Server, Site, condition_of, until_metric};
-use crate::node::{inside, sh, until};
+use crate::node::{in_namespace, sh, until};
 
 /// Waits until there has been no API write for longer than the intervals between heartbeats, probes and health checks.
 async fn until_idle(site: &Site) {
@@ -36,8 +36,11 @@ async fn case_08_idle_announcers_with_a_thousand_services_write_nothing() {
         sleep(Duration::from_secs(1)).await;
         (site.proxy.last_write().elapsed().as_secs() >= 1).then_some(())?;
         let list = site.get(SERVICES).await;
-        let announced =
-            list["items"].as_array().unwrap().iter().filter(|one| condition_of(one).starts_with("True"));
+        let announced = list["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|service| condition_of(service).starts_with("True"));
         (announced.count() == 1000).then_some(())
     })
     .await;
@@ -46,7 +49,7 @@ async fn case_08_idle_announcers_with_a_thousand_services_write_nothing() {
     site.announcers.remove("n1").unwrap().kill().await.unwrap();
     until_metric("n2", "addresses{state=\"announced\"} 1000").await;
     for address in ["10.1.1.200", "fd00:1::1:1f0"] {
-        only_answering(address, "n2").await;
+        until_only_responder(address, "n2").await;
     }
 }
 
@@ -67,7 +70,7 @@ async fn case_14_the_condition_explains_why_an_address_is_not_announced(#[case] 
 
     let spec = json!({"nodeSelectors": [{"matchLabels": {"name": "n2"}}]});
     site.create_metallb_object("L2Advertisement", "lan", spec).await;
-    assert_eq!(site.holder("web", V4).await, "n2");
+    assert_eq!(site.until_holder("web", V4).await, "n2");
 
     let labels = json!({"node.kubernetes.io/exclude-from-external-load-balancers": ""});
     site.patch_node("n2", json!({"metadata": {"labels": labels}})).await;
@@ -75,12 +78,12 @@ async fn case_14_the_condition_explains_why_an_address_is_not_announced(#[case] 
     assert!(responders(V4).await.is_empty());
     site.announcers.clear();
     site.start_announcers("--ignore-exclude-lb").await;
-    assert_eq!(site.holder("web", V4).await, "n2");
+    assert_eq!(site.until_holder("web", V4).await, "n2");
 
     // A Service keeps its address when the pool is deleted, and loses the condition when its type changes.
     site.send("DELETE", &format!("{METALLB}/ipaddresspools/lan"), json!({})).await;
     until_idle(&site).await;
-    only_answering(V4, "n2").await;
+    until_only_responder(V4, "n2").await;
     let patch = json!({"spec": {"type": "ClusterIP", "allocateLoadBalancerNodePorts": null}});
     site.send("PATCH", &format!("{SERVICES}/web"), patch).await;
     until_metric("n2", "addresses{state=\"announced\"} 0").await;
@@ -93,7 +96,7 @@ async fn case_14_the_condition_explains_why_an_address_is_not_announced(#[case] 
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn the_condition_names_a_missing_interface_and_one_that_has_the_address_itself() {
+async fn the_condition_reports_a_missing_interface_or_an_address_already_on_the_node() {
     let mut site = Site::without_announcers(Server::Lab, 1).await;
     sh(&format!("ip -n n1 addr add {V4}/32 dev eth0"));
     site.start_announcers("").await;
@@ -111,7 +114,7 @@ async fn the_condition_names_a_missing_interface_and_one_that_has_the_address_it
 #[case::ipv6(V6, "IPv6", 128)]
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_17_an_address_of_another_host_is_reported_and_a_working_service_keeps_it(
+async fn case_17_an_address_conflict_is_reported_but_does_not_stop_a_working_service(
     #[case] address: &str,
     #[case] family: &str,
     #[case] bits: u8,
@@ -129,10 +132,10 @@ async fn case_17_an_address_of_another_host_is_reported_and_a_working_service_ke
     )
     .await;
     site.until_warning("web", "AddressConflict").await;
-    only_answering(address, "router").await;
+    until_only_responder(address, "router").await;
 
     other_host("del");
-    let first = site.holder("web", address).await;
+    let first = site.until_holder("web", address).await;
     // Use a new MAC address, because the announcers would give the IP address back to a host that they know as its owner. The probe that is
     // sent during the failover finds the new host.
     let mac = "02:00:00:00:00:01";
@@ -148,7 +151,7 @@ async fn case_17_an_address_of_another_host_is_reported_and_a_working_service_ke
 #[ignore = "needs root and network tools"]
 async fn case_17_neither_the_address_of_a_node_nor_one_from_outside_the_pools_is_announced() {
     let mut site = Site::start(Server::Lab, 2).await;
-    site.holder("web", V4).await;
+    site.until_holder("web", V4).await;
     site.control_plane.pop();
     // A Node may list the address of a load balancer as its own external address.
     let addresses =
@@ -166,8 +169,8 @@ async fn case_17_neither_the_address_of_a_node_nor_one_from_outside_the_pools_is
         "False AddressConflict: 192.0.2.11 is not announced: it is an address of Node n1",
     )
     .await;
-    only_answering("192.0.2.11", "n1").await;
-    site.holder("web", V4).await;
+    until_only_responder("192.0.2.11", "n1").await;
+    site.until_holder("web", V4).await;
     assert_eq!(
         (site.condition("outside").await, responders("192.0.2.200").await),
         (String::new(), Vec::new())
@@ -199,9 +202,9 @@ async fn probes_reach_a_new_process_that_listens_on_all_addresses() {
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn malformed_heartbeats_are_counted_and_a_missing_capability_is_named() {
+async fn malformed_heartbeats_are_counted_and_a_missing_capability_is_reported() {
     let site = Site::start(Server::Lab, 1).await;
-    site.holder("web", V4).await;
+    site.until_holder("web", V4).await;
     let send = || {
         let socket = UdpSocket::bind("192.0.2.2:0").unwrap();
         socket.set_broadcast(true).and(socket.set_ttl(255)).unwrap();
@@ -209,13 +212,13 @@ async fn malformed_heartbeats_are_counted_and_a_missing_capability_is_named() {
             socket.send_to(payload, "255.255.255.255:10267").unwrap();
         }
     };
-    inside("client", send).join().unwrap();
+    in_namespace("client", send).join().unwrap();
     until_metric("n1", "malformed_packets_total 3").await;
-    reached("far", V4, |node| node == "n1").await;
+    until_reached("far", V4, |node| node == "n1").await;
 
-    let powerless =
+    let unprivileged =
         site.spawn("n1", "setpriv --bounding-set=-all --inh-caps=-all", "announce --node-name=n1");
-    let (status, output) = powerless.ended().await.unwrap();
+    let (status, output) = unprivileged.ended().await.unwrap();
     assert_eq!(status.code(), Some(1));
     has(&output, &["cannot open a packet socket", "NET_RAW"]);
 }

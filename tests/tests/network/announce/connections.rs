@@ -11,7 +11,7 @@ use service_tests::{eventually::eventually, require};
 
 use super::lan::{V4, V6, sole_responder};
 use super::site::{Server, Site, until_metric};
-use crate::node::{BINARY, inside, sh, until};
+use crate::node::{BINARY, in_namespace, sh, until};
 
 const CONNECTIONS_PER_ADDRESS: usize = 50;
 pub(super) const PORT: u16 = 81;
@@ -21,7 +21,7 @@ const CLUSTER: [&str; 2] = ["192.0.2.101", "fd00:1::101"];
 
 /// Starts a server that responds to each line with the first two letters of the host's name, and to `!` with a large reply.
 pub(super) fn serve_lines(host: &'static str) {
-    let listener = inside(host, || TcpListener::bind("[::]:8080").unwrap()).join().unwrap();
+    let listener = in_namespace(host, || TcpListener::bind("[::]:8080").unwrap()).join().unwrap();
     let respond = move |mut stream: TcpStream| {
         let mut buffer = [0; 4096];
         while let Ok(length @ 1..) = stream.read(&mut buffer) {
@@ -57,8 +57,9 @@ pub(super) async fn connect(from: &'static str, address: &str, host: &str) -> Tc
         Some((round_trip(&stream, 1).ok()?, stream))
     };
     eventually(&format!("a connection to {host} through {address}"), async || {
-        let (name, stream) =
-            tokio::task::spawn_blocking(move || inside(from, attempt).join().unwrap()).await.unwrap()?;
+        let (name, stream) = tokio::task::spawn_blocking(move || in_namespace(from, attempt).join().unwrap())
+            .await
+            .unwrap()?;
         host.starts_with(&name).then_some(stream)
     })
     .await
@@ -107,7 +108,7 @@ async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[ca
     for address in LOCAL {
         connect("client", address, "n2").await;
     }
-    let first = site.holder("cluster", CLUSTER[0]).await;
+    let first = site.until_holder("cluster", CLUSTER[0]).await;
     site.patch_node(&first, json!({"spec": {"unschedulable": true}})).await;
     for address in CLUSTER {
         let is_moved = async || (sole_responder(address).await? != first).then_some(());
@@ -141,7 +142,7 @@ echo "$rules" | sed '1,/^COMMIT/d' | "${0##*/}" "$@"
 
 #[tokio::test]
 #[ignore = "needs root, kube-proxy and network tools"]
-async fn a_vacant_address_is_taken_only_when_the_proxy_has_rules_for_the_new_pod() {
+async fn an_unannounced_address_is_taken_over_only_when_the_proxy_has_rules_for_the_new_pod() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("script"), SLOW_RESTORE).unwrap();

@@ -7,15 +7,15 @@ use serde_json::json;
 use service_tests::eventually::eventually;
 use tokio::time::sleep;
 
-use super::lan::{V4, V6, build, only_answering, reached, responders};
+use super::lan::{V4, V6, build, responders, until_only_responder, until_reached};
 use super::site::{POOLS, Server, Site, fetch, until_metric};
 use crate::node::{sh, until, until_logged};
 
 /// Waits until connections to both addresses of `web` reach a node that `is_wanted` accepts, both from the local link and through the
 /// router.
-async fn reached_everywhere(is_wanted: impl Fn(&str) -> bool) {
+async fn until_reached_everywhere(is_wanted: impl Fn(&str) -> bool) {
     for (from, address) in [("client", V4), ("client", V6), ("far", V4), ("far", V6)] {
-        reached(from, address, &is_wanted).await;
+        until_reached(from, address, &is_wanted).await;
     }
 }
 
@@ -28,29 +28,29 @@ async fn cases_04_05_traffic_resumes_when_the_holder_is_cut_off_and_its_return_m
     #[case] nodes: usize,
 ) {
     let site = Site::start(Server::Lab, nodes).await;
-    let first = site.holder("web", V4).await;
-    reached_everywhere(|_| true).await;
+    let first = site.until_holder("web", V4).await;
+    until_reached_everywhere(|_| true).await;
     until_metric(&first, &format!("announced{{address=\"{V4}\",interface=\"eth0\"}} 1")).await;
 
     sh(&format!("ip link set {first} nomaster"));
-    reached_everywhere(|node| node != first).await;
+    until_reached_everywhere(|node| node != first).await;
     until_metric(&first, "peers 0").await;
     // The isolated node announces both addresses, regardless of which addresses it held before.
     until_metric(&first, "addresses{state=\"announced\"} 2").await;
-    let second = reached("far", V4, |_| true).await;
+    let second = until_reached("far", V4, |_| true).await;
 
     sh(&format!("ip link set {first} master lan"));
     until_metric(&first, "addresses{state=\"standby\"} 2").await;
-    only_answering(V4, &second).await;
-    assert_eq!(site.holder("web", V4).await, second);
-    reached_everywhere(|node| node != first).await;
+    until_only_responder(V4, &second).await;
+    assert_eq!(site.until_holder("web", V4).await, second);
+    until_reached_everywhere(|node| node != first).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
 async fn case_06_one_node_answers_with_heartbeats_blocked_and_after_a_partition_or_a_pause() {
     let mut site = Site::start(Server::Lab, 3).await;
-    let first = site.holder("web", V4).await;
+    let first = site.until_holder("web", V4).await;
     sh(
         "nft 'table bridge block { chain pre { type filter hook prerouting priority 0; udp dport 10267 drop; }; }'",
     );
@@ -61,39 +61,39 @@ async fn case_06_one_node_answers_with_heartbeats_blocked_and_after_a_partition_
         until_logged(standby, "UDP port 10267").await;
     }
     for address in [V4, V6] {
-        only_answering(address, &site.holder("web", address).await).await;
+        until_only_responder(address, &site.until_holder("web", address).await).await;
     }
     sh("nft delete table bridge block");
-    site.until_all_are_heard().await;
+    site.until_all_peers_seen().await;
 
     // The holder and another node still hear each other, so neither side of the partition is isolated.
-    let holder = site.holder("web", V4).await;
+    let holder = site.until_holder("web", V4).await;
     let others: Vec<_> = site.nodes.iter().filter(|node| **node != holder).collect();
     sh(&format!(
         "ip link add island up type bridge; for port in {holder} {}; do ip link set $port master island; done",
         others[0]
     ));
-    reached_everywhere(|node| node == others[1]).await;
+    until_reached_everywhere(|node| node == others[1]).await;
     sh(&format!("for port in {holder} {}; do ip link set $port master lan; done", others[0]));
-    site.until_all_are_heard().await;
-    let holder = site.holder("web", V4).await;
-    only_answering(V4, &holder).await;
-    reached("far", V4, |node| node == holder).await;
+    site.until_all_peers_seen().await;
+    let holder = site.until_holder("web", V4).await;
+    until_only_responder(V4, &holder).await;
+    until_reached("far", V4, |node| node == holder).await;
 
     site.announcers[&holder].signal("STOP").await.unwrap();
-    let successor = reached("far", V4, |node| node != holder).await;
+    let successor = until_reached("far", V4, |node| node != holder).await;
     site.announcers[&holder].signal("CONT").await.unwrap();
     until_metric(&holder, "addresses{state=\"announced\"} 0").await;
-    assert_eq!(site.holder("web", V4).await, successor);
-    reached("far", V4, |node| node == successor).await;
+    assert_eq!(site.until_holder("web", V4).await, successor);
+    until_reached("far", V4, |node| node == successor).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
 async fn a_holder_whose_broadcasts_are_lost_is_found_by_unicast() {
     let site = Site::start(Server::Lab, 2).await;
-    let holder = site.holder("web", V4).await;
-    site.holder("web", V6).await;
+    let holder = site.until_holder("web", V4).await;
+    site.until_holder("web", V6).await;
     let standby = site.nodes.iter().find(|node| **node != holder).unwrap();
     let takeovers = async || {
         let metrics = fetch(standby, "/metrics").await;
@@ -110,8 +110,8 @@ async fn a_holder_whose_broadcasts_are_lost_is_found_by_unicast() {
 #[ignore = "needs root, kube-apiserver and network tools"]
 async fn case_07_service_continues_when_kube_apiserver_and_then_the_holder_stop() {
     let mut site = Site::start(Server::KubeApiserver, 3).await;
-    let first = site.holder("web", V4).await;
-    reached_everywhere(|_| true).await;
+    let first = site.until_holder("web", V4).await;
+    until_reached_everywhere(|_| true).await;
     let service = site.get("/api/v1/namespaces/default/services/web").await;
     assert_eq!(service["status"]["conditions"].as_array().unwrap().len(), 2, "{service}");
 
@@ -125,22 +125,22 @@ async fn case_07_service_continues_when_kube_apiserver_and_then_the_holder_stop(
         })
         .await;
     }
-    only_answering(V4, &first).await;
+    until_only_responder(V4, &first).await;
     assert_eq!(fetch(&first, "/readyz").await.trim(), "ok");
     sh(&format!("ip link set {first} nomaster"));
     site.announcers.remove(&first).unwrap().kill().await.unwrap();
-    reached_everywhere(|node| node != first).await;
+    until_reached_everywhere(|node| node != first).await;
 
-    let second = reached("far", V4, |_| true).await;
+    let second = until_reached("far", V4, |_| true).await;
     assert!(site.announcers.remove(&second).unwrap().terminate().await.unwrap().success());
-    reached_everywhere(|node| node != first && node != second).await;
+    until_reached_everywhere(|node| node != first && node != second).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
 async fn case_09_a_restart_of_the_switch_moves_nothing() {
     let site = Site::start(Server::Lab, 2).await;
-    let holder = site.holder("web", V4).await;
+    let holder = site.until_holder("web", V4).await;
     let standby = site.nodes.iter().find(|node| **node != holder).unwrap();
     sh("for port in n1 n2; do ip link set $port down; done; ip link del lan");
     site.until_condition("web", "False NoInterface").await;
@@ -153,8 +153,8 @@ async fn case_09_a_restart_of_the_switch_moves_nothing() {
     sleep(Duration::from_secs(3)).await;
     sh(&format!("for port in {holder} router client; do ip link set $port master lan up; done"));
     sh(&format!("ip link set {standby} master lan"));
-    reached_everywhere(|_| true).await;
-    assert_eq!(site.holder("web", V4).await, holder);
+    until_reached_everywhere(|_| true).await;
+    assert_eq!(site.until_holder("web", V4).await, holder);
 }
 
 #[tokio::test]
@@ -171,19 +171,19 @@ async fn case_13_only_the_matching_interface_answers_and_losing_its_carrier_move
     site.create_pool(json!({"addresses": [format!("{ADDRESS}/32")]})).await;
     site.create_service("web", json!({})).await;
     site.until_condition("web", &format!("announces {ADDRESS} on eth1")).await;
-    let first = reached("client", ADDRESS, |_| true).await;
-    only_answering(ADDRESS, &format!("{first}-eth1")).await;
+    let first = until_reached("client", ADDRESS, |_| true).await;
+    until_only_responder(ADDRESS, &format!("{first}-eth1")).await;
 
     sh(&format!("ip link set {first}-eth1 down"));
-    let second = reached("client", ADDRESS, |node| node != first).await;
-    only_answering(ADDRESS, &format!("{second}-eth1")).await;
+    let second = until_reached("client", ADDRESS, |node| node != first).await;
+    until_only_responder(ADDRESS, &format!("{second}-eth1")).await;
     sh(&format!("ip link set {second}-eth1 down"));
     site.until_condition("web", "False NoInterface").await;
     assert!(responders(ADDRESS).await.is_empty());
 
     site.send("PATCH", &format!("{POOLS}/lan"), json!({"spec": {"interfaces": ["eth0"]}})).await;
     site.until_condition("web", &format!("announces {ADDRESS} on eth0")).await;
-    site.holder("web", ADDRESS).await;
+    site.until_holder("web", ADDRESS).await;
 }
 
 #[tokio::test]
@@ -192,10 +192,10 @@ async fn case_15_multicast_and_unicast_solicitations_are_answered_under_mld_snoo
     let site = Site::start(Server::Lab, 2).await;
     sh("ip link set lan type bridge mcast_snooping 1 mcast_query_response_interval 50 mcast_startup_query_interval 100
         ip link set lan type bridge mcast_querier 1; for port in n1 n2; do bridge link set dev $port mcast_flood off; done");
-    let holder = site.holder("web", V6).await;
+    let holder = site.until_holder("web", V6).await;
     let is_joined = || sh("bridge mdb show").contains(&format!("port {holder} grp ff02::1:ff00:100"));
     until("the solicited-node group on the switch", is_joined).await;
-    only_answering(V6, &holder).await;
+    until_only_responder(V6, &holder).await;
 
     // The kernel confirms a neighbour entry in the state `probe` only with unicast solicitations.
     let mac = sh(&format!("ip netns exec {holder} cat /sys/class/net/eth0/address"));

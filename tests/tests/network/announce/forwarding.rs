@@ -53,7 +53,7 @@ impl Connections {
     }
 
     #[track_caller]
-    fn assert_work(&self) {
+    fn assert_alive(&self) {
         for stream in &self.streams {
             assert_eq!(
                 round_trip(stream, 1).map_err(|error| error.kind()),
@@ -91,7 +91,7 @@ fn remove_direct_routes(node: &str, to_ipv4: &str) {
 }
 
 /// Starts to count the packets from the client `far` that a node sends back to the router.
-fn watch_router() {
+fn count_packets_to_router() {
     sh(
         "nft 'table bridge router { counter packets_back { }; chain forward { type filter hook forward priority 0; \
         oifname router ip saddr 198.51.100.2 counter name packets_back; \
@@ -107,14 +107,14 @@ fn assert_router_got_nothing() {
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn connections_survive_a_vacancy_a_smaller_mtu_a_flush_further_moves_and_an_upgrade() {
+async fn connections_survive_endpoint_gaps_mtu_changes_conntrack_flushes_moves_and_upgrades() {
     let mut site = start(BINARY).await;
     let first = Connections::to("n1").await;
     site.set_endpoints("web", &[("n1", "stopping")]).await;
     until_metric("n2", "addresses{state=\"unannounced\"} 2").await;
     site.set_endpoints("web", &[("n1", "stopping"), ("n2", "ready")]).await;
     let second = Connections::to("n2").await;
-    first.assert_work();
+    first.assert_alive();
     until_logged(site.announcers.get_mut("n2").unwrap(), "forwarding established connections").await;
     until_metric("n2", &format!("forwarding{{address=\"{V4}\",target=\"n1\"}} 1")).await;
     until_packets("n2", "sent").await;
@@ -128,21 +128,21 @@ async fn connections_survive_a_vacancy_a_smaller_mtu_a_flush_further_moves_and_a
 
     // After the flush, n2 must not forward the packets of its own connections to n1, because the proxy on n1 would drop them.
     sh("ip netns exec n2 conntrack -F");
-    second.assert_work();
+    second.assert_alive();
 
     let third = Connections::after_move(&site, "n3").await;
     Connections::after_move(&site, "n2").await;
     for node in ["n2", "n1"] {
         site.replace_announcer(node).await;
         for connections in [&first, &second, &third] {
-            connections.assert_work();
+            connections.assert_alive();
         }
     }
 
     site.set_endpoints("web", &[("n1", "stopping"), ("n2", "ready"), ("n3", "terminating")]).await;
     sh("ip link set n3 down");
     third.assert_reset();
-    first.assert_work();
+    first.assert_alive();
     until_logged(site.announcers.get_mut("n2").unwrap(), "no longer forwarding").await;
 }
 
@@ -154,18 +154,18 @@ async fn connections_survive_a_stall_and_a_crash_of_the_holder() {
     site.set_endpoints("web", &[("n1", "ready"), ("n2", "ready")]).await;
     site.announcers["n1"].signal("STOP").await.unwrap();
     let second = Connections::to("n2").await;
-    first.assert_work();
+    first.assert_alive();
     site.announcers["n1"].signal("CONT").await.unwrap();
     until_metric("n1", "addresses{state=\"standby\"} 2").await;
-    first.assert_work();
+    first.assert_alive();
 
     // The forwarding rules disappear when n2's announcer is killed, so even a delayed ACK can reset the connections that n2 forwarded.
     drop(first);
     site.announcers.remove("n2").unwrap().kill().await.unwrap();
     Connections::to("n1").await;
-    second.assert_work();
+    second.assert_alive();
     site.replace_announcer("n2").await;
-    second.assert_work();
+    second.assert_alive();
 }
 
 #[tokio::test]
@@ -231,10 +231,10 @@ async fn only_the_connections_of_a_previous_holder_that_cannot_route_are_reset(#
     let first = connect_through("n1").await;
     let second = connect_through("n2").await;
     connect_through("n3").await;
-    first.assert_work();
+    first.assert_alive();
     sh(&format!("ip netns exec n1 sh -ec '{fault}'"));
     first.assert_reset();
-    second.assert_work();
+    second.assert_alive();
 }
 
 #[tokio::test]
@@ -242,12 +242,12 @@ async fn only_the_connections_of_a_previous_holder_that_cannot_route_are_reset(#
 async fn no_packet_is_forwarded_through_the_router() {
     let mut site = start(BINARY).await;
     let moved = Connections::to("n1").await;
-    let own = Connections::after_move(&site, "n2").await;
-    moved.assert_work();
-    watch_router();
+    let direct = Connections::after_move(&site, "n2").await;
+    moved.assert_alive();
+    count_packets_to_router();
     remove_direct_routes("n2", "192.0.2.11");
     moved.assert_reset();
-    own.assert_work();
+    direct.assert_alive();
     assert_router_got_nothing();
     until_logged(site.announcers.get_mut("n2").unwrap(), "direct route").await;
 }
@@ -265,8 +265,8 @@ async fn a_previous_holder_relays_for_a_router_that_missed_the_move_but_only_dir
         "mac=$(ip netns exec n2 cat /sys/class/net/eth0/address)
         for address in {V4} {V6}; do ip -n router neigh replace $address dev eth0 lladdr $mac nud permanent; done"
     ));
-    first.assert_work();
-    watch_router();
+    first.assert_alive();
+    count_packets_to_router();
     remove_direct_routes("n2", "192.0.2.13");
     first.assert_reset();
     assert_router_got_nothing();
@@ -314,15 +314,15 @@ async fn addresses_move_with_their_connections_at_each_step_of_an_upgrade_and_a_
     for binary in [BINARY, &previous] {
         binary.clone_into(&mut site.announcer_binary);
         for (node, next) in [("n1", "n2"), ("n2", "n3"), ("n3", "n1")] {
-            let own = Connections::after_move(&site, node).await;
+            let on_upgraded_node = Connections::after_move(&site, node).await;
             site.replace_announcer(node).await;
-            assert_eq!(site.holder("web", V4).await, node);
-            own.assert_work();
+            assert_eq!(site.until_holder("web", V4).await, node);
+            on_upgraded_node.assert_alive();
             let other = Connections::after_move(&site, next).await;
-            own.assert_work();
+            on_upgraded_node.assert_alive();
             Connections::after_move(&site, node).await;
-            own.assert_work();
-            other.assert_work();
+            on_upgraded_node.assert_alive();
+            other.assert_alive();
         }
     }
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use service_tests::{require, servers::process::Process};
 use tokio::process::Command;
 
-use super::lan::{V4, V6, build, only_answering, reached};
+use super::lan::{V4, V6, build, until_only_responder, until_reached};
 use super::site::{Server, Site, until_metric};
 use crate::node::{sh, until};
 
@@ -89,8 +89,8 @@ async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has
     // The server stays offline until its addresses are announced. When the server returns, the announcer is a new process that has never
     // seen the server.
     remove_addresses("server");
-    let holder = site.holder("web", V4).await;
-    site.holder("web", V6).await;
+    let holder = site.until_holder("web", V4).await;
+    site.until_holder("web", V6).await;
     site.replace_announcer(&holder).await;
     // The ARP announcements after a move continue for 5 s, and an announcement could coincide with the server's first ARP probe.
     tokio::time::sleep(Duration::from_secs(8)).await;
@@ -98,13 +98,13 @@ async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has
     until_conflicts().await;
     site.until_condition("web", "False AddressConflict").await;
     for address in [V4, V6] {
-        only_answering(address, "server").await;
+        until_only_responder(address, "server").await;
     }
 }
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn announcements_reach_the_clients_but_not_a_host_that_has_yet_to_send_its_check() {
+async fn announcements_reach_clients_but_not_a_host_with_a_tentative_address() {
     let site = start_with_conflicts(2, true).await;
     // Hold back the server's neighbour solicitations. This extends the delay of up to a second that a host waits after it gets a tentative
     // address.
@@ -121,7 +121,7 @@ async fn announcements_reach_the_clients_but_not_a_host_that_has_yet_to_send_its
         site.patch_node(cordoned, json!({"spec": {"unschedulable": true}})).await;
         until_metric(cordoned, "addresses{state=\"standby\"} 2").await;
         for (host, address) in [("client", V4), ("client", V6), ("far", V4), ("far", V6)] {
-            reached(host, address, |node| node == holder).await;
+            until_reached(host, address, |node| node == holder).await;
         }
     }
     let addresses = sh("ip -n server addr show dev eth0");

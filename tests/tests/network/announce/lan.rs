@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use service_tests::eventually::eventually;
 
-use crate::node::{exchange, inside, sh};
+use crate::node::{exchange, in_namespace, sh};
 
 pub(super) const V4: &str = "192.0.2.100";
 pub(super) const V6: &str = "fd00:1::100";
 /// An address of the network that [`add_side_network`] creates.
-pub(super) const SIDE: &str = "203.0.113.100";
+pub(super) const SECONDARY_V4: &str = "203.0.113.100";
 
 /// Shell functions that build the network. They make neighbour entries never expire, so only an announcement can move traffic.
 const FUNCTIONS: &str = "
@@ -59,7 +59,7 @@ pub(super) fn create(nodes: &[String]) {
 }
 
 /// Connects these nodes and the client to a second switch.
-pub(super) fn add_side_network(numbers: &str) {
+pub(super) fn add_secondary_network(numbers: &str) {
     build(&format!(
         "ip link add side up type bridge; plug client eth1 side client-eth1 203.0.113.2/24 fd00:3::2/64
         for n in {numbers}; do plug n$n eth1 side n$n-eth1 203.0.113.1$n/24 fd00:3::1$n/64; done"
@@ -68,7 +68,7 @@ pub(super) fn add_side_network(numbers: &str) {
 
 /// Starts a server on a node that replies to each connection with the node's name.
 pub(super) fn serve(node: &str, port: u16) {
-    let listener = inside(node, move || TcpListener::bind(("::", port)).unwrap()).join().unwrap();
+    let listener = in_namespace(node, move || TcpListener::bind(("::", port)).unwrap()).join().unwrap();
     let name = node.to_owned();
     thread::spawn(move || {
         while let Ok((mut stream, _)) = listener.accept() {
@@ -82,17 +82,21 @@ pub(super) fn socket(address: &str, port: u16) -> SocketAddr {
 }
 
 /// Waits until a connection from a host reaches a node that `is_wanted` accepts, and returns that node.
-pub(super) async fn reached(from: &'static str, address: &str, is_wanted: impl Fn(&str) -> bool) -> String {
-    reached_on_port(from, socket(address, 80), is_wanted).await
+pub(super) async fn until_reached(
+    from: &'static str,
+    address: &str,
+    is_wanted: impl Fn(&str) -> bool,
+) -> String {
+    until_reached_on_port(from, socket(address, 80), is_wanted).await
 }
 
-pub(super) async fn reached_on_port(
+pub(super) async fn until_reached_on_port(
     from: &'static str,
     target: SocketAddr,
     is_wanted: impl Fn(&str) -> bool,
 ) -> String {
     eventually(&format!("a connection from {from} to the right holder of {target}"), async || {
-        let attempt = inside(from, move || exchange(&target.to_string(), "", 1).ok());
+        let attempt = in_namespace(from, move || exchange(&target.to_string(), "", 1).ok());
         tokio::task::spawn_blocking(|| attempt.join().unwrap()).await.unwrap().filter(|node| is_wanted(node))
     })
     .await
@@ -112,7 +116,7 @@ pub(super) async fn responders(address: &str) -> Vec<String> {
         client.trim(),
     ));
     let target = socket(address, 9);
-    inside("client", move || UdpSocket::bind("[::]:0").unwrap().send_to(b"", target).unwrap())
+    in_namespace("client", move || UdpSocket::bind("[::]:0").unwrap().send_to(b"", target).unwrap())
         .join()
         .unwrap();
     tokio::time::sleep(Duration::from_millis(250)).await;
@@ -126,7 +130,7 @@ pub(super) async fn sole_responder(address: &str) -> Option<String> {
 }
 
 /// Waits until only this switch port answers for an address, and checks that no other port starts to answer.
-pub(super) async fn only_answering(address: &str, port: &str) {
+pub(super) async fn until_only_responder(address: &str, port: &str) {
     eventually(&format!("only {port} answering for {address}"), async || {
         (responders(address).await == [port]).then_some(())
     })
@@ -164,7 +168,7 @@ impl Traffic {
                 }
             }
         };
-        Self(stop, inside("client", connect))
+        Self(stop, in_namespace("client", connect))
     }
 
     /// Stops the traffic, and returns the nodes that served the connections, in order and with any errors between them. Each move of the

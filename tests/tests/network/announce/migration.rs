@@ -8,15 +8,16 @@ use service_tests::{
 };
 use tokio::process::Command;
 
-use super::lan::{SIDE, V4, add_side_network, reached, responders};
+use super::lan::{SECONDARY_V4, V4, add_secondary_network, responders, until_reached};
 use super::site::{METALLB, Server, Site};
 use crate::node::sh;
 
-/// On the second network, the nodes have no address. They have a direct route to [`SIDE`] and `SIDE_V6`, but none to `UNROUTED`.
-const SIDE_V6: &str = "fd00:3::100";
+/// On the second network, the nodes have no address. They have a direct route to [`SECONDARY_V4`] and `SECONDARY_V6`, but none to
+/// `UNROUTED`.
+const SECONDARY_V6: &str = "fd00:3::100";
 const UNROUTED: &str = "203.0.113.200";
 const SERVICES: [(&str, &str); 4] =
-    [("main", V4), ("routed", SIDE), ("routed-v6", SIDE_V6), ("unrouted", UNROUTED)];
+    [("main", V4), ("routed", SECONDARY_V4), ("routed-v6", SECONDARY_V6), ("unrouted", UNROUTED)];
 
 /// Runs the guide's check script until its output contains all of `parts`, and returns whether that last run succeeded.
 async fn check_passes(site: &Site, parts: &[&str]) -> bool {
@@ -44,17 +45,17 @@ fn change_speaker(verb: &str, addresses: &[&str]) {
 
 #[tokio::test]
 #[ignore = "needs root, kube-apiserver, kubectl, jq and network tools"]
-async fn the_check_fails_until_each_interface_is_in_the_subnet_or_named() {
+async fn the_migration_check_fails_until_each_interface_is_in_the_subnet_or_configured() {
     require::programs(&["kubectl", "jq"]);
     let mut site = Site::without_announcers(Server::KubeApiserver, 2).await;
-    add_side_network("1 2");
+    add_secondary_network("1 2");
     sh("for n in 1 2; do
         ip -n n$n addr flush dev eth1 scope global; ip -n n$n addr add fd00:3::1$n/128 dev eth1
         ip -n n$n route add 203.0.113.0/25 dev eth1; ip -n n$n route replace fd00:3::/64 dev eth1
         ip netns exec n$n nft insert rule inet test pre tcp dport 80 dnat ip to 192.0.2.1$n:8000
         done");
-    change_speaker("add", &[V4, SIDE, UNROUTED]);
-    reached("client", UNROUTED, |node| node == "n2").await;
+    change_speaker("add", &[V4, SECONDARY_V4, UNROUTED]);
+    until_reached("client", UNROUTED, |node| node == "n2").await;
     site.send("POST", "/api/v1/namespaces", json!({"metadata": {"name": "metallb-system"}})).await;
     for (name, address) in SERVICES {
         site.create_metallb_object(
@@ -64,7 +65,7 @@ async fn the_check_fails_until_each_interface_is_in_the_subnet_or_named() {
         )
         .await;
         site.create_metallb_object("L2Advertisement", name, json!({"ipAddressPools": [name]})).await;
-        let family = if address == SIDE_V6 { "IPv6" } else { "IPv4" };
+        let family = if address == SECONDARY_V6 { "IPv6" } else { "IPv4" };
         site.create_service(name, json!({"spec": {"ipFamilies": [family], "loadBalancerIP": address}})).await;
     }
     assert!(!check_passes(&site, &["FAIL default/main:"]).await, "no announcer runs yet");
@@ -93,9 +94,9 @@ async fn the_check_fails_until_each_interface_is_in_the_subnet_or_named() {
     assert!(
         check_passes(&site, &["ok default/routed:", "ok default/routed-v6:", "ok default/unrouted:"]).await
     );
-    change_speaker("del", &[V4, SIDE, UNROUTED]);
+    change_speaker("del", &[V4, SECONDARY_V4, UNROUTED]);
     sh("ip -n client neigh flush all");
     for (_, address) in SERVICES {
-        reached("client", address, |_| true).await;
+        until_reached("client", address, |_| true).await;
     }
 }

@@ -3,7 +3,9 @@
 use serde_json::json;
 use service_tests::eventually::eventually;
 
-use super::lan::{Traffic, V4, only_answering, reached, reached_on_port, responders, serve, socket};
+use super::lan::{
+    Traffic, V4, responders, serve, socket, until_only_responder, until_reached, until_reached_on_port,
+};
 use super::site::{Server, Site, fetch, until_metric};
 use crate::node::until_logged;
 
@@ -11,19 +13,19 @@ use crate::node::until_logged;
 #[ignore = "needs root and network tools"]
 async fn an_upgrade_moves_nothing_and_a_drain_or_a_stop_loses_no_new_connection() {
     let mut site = Site::start(Server::Lab, 3).await;
-    let first = site.holder("web", V4).await;
+    let first = site.until_holder("web", V4).await;
     let traffic = Traffic::start(V4, 80);
 
     site.replace_announcer(&first).await;
     until_metric(&first, "addresses{state=\"announced\"} 2").await;
 
     site.patch_node(&first, json!({"spec": {"unschedulable": true}})).await;
-    let second = reached("client", V4, |node| node != first).await;
+    let second = until_reached("client", V4, |node| node != first).await;
     site.patch_node(&first, json!({"spec": {"unschedulable": false}})).await;
     site.until_condition("web", &format!("node {second} announces {V4}")).await;
 
     assert!(site.announcers.remove(&second).unwrap().terminate().await.unwrap().success());
-    let third = reached("client", V4, |node| node != second).await;
+    let third = until_reached("client", V4, |node| node != second).await;
     site.until_condition("web", &format!("node {third} announces {V4}")).await;
     assert_eq!(traffic.finish().await, [first, second, third]);
 }
@@ -41,7 +43,7 @@ async fn case_10_a_local_address_follows_its_pods_without_a_refused_connection()
             site.spawn(&node, "", &format!("proxy --hostname-override={node} --conntrack-max-per-core=0"));
         site.control_plane.push(Box::new(proxy));
     }
-    site.until_all_are_heard().await;
+    site.until_all_peers_seen().await;
     site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
     site.create_service("web", json!({"spec": {"externalTrafficPolicy": "Local", "ports": [{"port": 81}]}}))
         .await;
@@ -50,26 +52,26 @@ async fn case_10_a_local_address_follows_its_pods_without_a_refused_connection()
 
     serve("n1", 8080);
     site.set_endpoints("web", &[("n1", "ready")]).await;
-    assert_eq!(site.holder("web", V4).await, "n1");
+    assert_eq!(site.until_holder("web", V4).await, "n1");
     let until_served_by = async |node: &str| {
         for from in ["client", "far"] {
-            reached_on_port(from, socket(V4, 81), |name| name == node).await;
+            until_reached_on_port(from, socket(V4, 81), |name| name == node).await;
         }
     };
     until_served_by("n1").await;
     let traffic = Traffic::start(V4, 81);
     // Without NET_ADMIN, the address stays on the node of a terminating pod for as long as that pod serves.
     site.set_endpoints("web", &[("n1", "terminating")]).await;
-    only_answering(V4, "n1").await;
+    until_only_responder(V4, "n1").await;
     serve("n2", 8080);
     site.set_endpoints("web", &[("n1", "terminating"), ("n2", "ready")]).await;
-    only_answering(V4, "n1").await;
+    until_only_responder(V4, "n1").await;
     site.set_endpoints("web", &[("n2", "ready")]).await;
     site.until_condition("web", "node n2").await;
     until_served_by("n2").await;
     assert_eq!(traffic.finish().await, ["n1", "n2"]);
     assert_eq!(site.announcers["n2"].output().matches("capability NET_ADMIN").count(), 1);
-    only_answering(V4, "n2").await;
+    until_only_responder(V4, "n2").await;
 }
 
 #[tokio::test]
@@ -85,16 +87,16 @@ async fn case_11_a_shared_address_has_one_holder_while_the_pods_of_one_service_r
         site.set_endpoints(name, &[("n1", "ready"), ("n2", "ready")]).await;
         site.create_service(name, json!({"metadata": metadata, "spec": spec})).await;
     }
-    let first = site.holder("one", V4).await;
-    assert_eq!(site.holder("two", V4).await, first);
+    let first = site.until_holder("one", V4).await;
+    assert_eq!(site.until_holder("two", V4).await, first);
 
     site.set_endpoints("two", &[]).await;
     site.until_condition("two", "False NoLocalEndpoint").await;
-    assert_eq!(site.holder("one", V4).await, first);
-    only_answering(V4, &first).await;
+    assert_eq!(site.until_holder("one", V4).await, first);
+    until_only_responder(V4, &first).await;
     let other = if first == "n1" { "n2" } else { "n1" };
     site.set_endpoints("two", &[(other, "ready"), ("n3", "ready")]).await;
-    only_answering(V4, other).await;
+    until_only_responder(V4, other).await;
     eventually("the same condition on both Services", async || {
         let expected = format!("True Announced: node {other} announces {V4} on eth0");
         (site.condition("one").await == expected && site.condition("two").await == expected).then_some(())

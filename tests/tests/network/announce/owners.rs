@@ -5,9 +5,9 @@ use serde_json::json;
 use service_allocators::load_balancer::ANNOUNCED_RECORD;
 use service_tests::{cli::user::has, eventually::eventually};
 
-use super::lan::{V4, V6, build, only_answering, socket};
+use super::lan::{V4, V6, build, socket, until_only_responder};
 use super::site::{SERVICES, Server, Site};
-use crate::node::{exchange, inside, sh};
+use crate::node::{exchange, in_namespace, sh};
 
 fn mac_of(host: &str) -> String {
     sh(&format!("ip netns exec {host} cat /sys/class/net/eth0/address")).trim().to_owned()
@@ -57,7 +57,10 @@ async fn arp_and_ndp_proxies_neither_own_an_address_nor_hide_its_owner() {
         // happens with the address of any other host.
         eventually(&format!("a connection to {address}"), async || {
             sh("ip -n client neigh flush all; for node in n1 n2; do ip -n $node neigh flush all; done");
-            inside("client", move || exchange(&socket(address, 80).to_string(), "", 1)).join().unwrap().ok()
+            in_namespace("client", move || exchange(&socket(address, 80).to_string(), "", 1))
+                .join()
+                .unwrap()
+                .ok()
         })
         .await;
     }
@@ -107,7 +110,7 @@ async fn an_address_is_checked_only_before_its_first_announcement(#[case] server
     let request = json!({"spec": {"loadBalancerIP": "192.0.2.101"}});
     site.send("PATCH", &path, request).await;
     site.until_condition("web", "False AddressConflict: 192.0.2.101 is not announced").await;
-    only_answering("192.0.2.101", "server").await;
+    until_only_responder("192.0.2.101", "server").await;
     assert_eq!(site.get(&path).await["metadata"]["annotations"][ANNOUNCED_RECORD], V6);
 
     // A new address is also checked if it appears together with a true condition, as when another cluster's backup is restored with its

@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 
-use super::lan::{SIDE, V4, V6, add_side_network, build, only_answering, reached};
+use super::lan::{SECONDARY_V4, V4, V6, add_secondary_network, build, until_only_responder, until_reached};
 use super::site::{POOLS, Server, Site, until_metric};
-use crate::node::{exchange, inside, sh, until_logged};
+use crate::node::{exchange, in_namespace, sh, until_logged};
 
 /// Serves a fake proxy health check on a node, and returns the flag that decides whether the check passes.
 fn health_check(node: &str) -> Arc<AtomicBool> {
-    let listener = inside(node, || TcpListener::bind("127.0.0.1:10256").unwrap()).join().unwrap();
+    let listener = in_namespace(node, || TcpListener::bind("127.0.0.1:10256").unwrap()).join().unwrap();
     let is_healthy = Arc::new(AtomicBool::new(true));
-    let switch = Arc::clone(&is_healthy);
+    let health_flag = Arc::clone(&is_healthy);
     std::thread::spawn(move || {
         while let Ok((mut stream, _)) = listener.accept() {
             let status = if is_healthy.load(Ordering::Relaxed) { 200 } else { 503 };
@@ -23,33 +23,33 @@ fn health_check(node: &str) -> Arc<AtomicBool> {
             let _ = stream.read(&mut [0; 100]).and_then(|_| stream.write_all(response.as_bytes()));
         }
     });
-    switch
+    health_flag
 }
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
 async fn a_node_in_the_subnet_beats_one_that_falls_back_to_its_default_route() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
-    add_side_network("1");
+    add_secondary_network("1");
     site.start_announcers("").await;
-    site.create_pool(json!({"addresses": [format!("{SIDE}/32")]})).await;
+    site.create_pool(json!({"addresses": [format!("{SECONDARY_V4}/32")]})).await;
     site.create_service("web", json!({})).await;
-    let on = |node| format!("node {node} announces {SIDE} on eth1");
-    site.until_condition("web", &on("n1")).await;
+    let announced_by = |node| format!("node {node} announces {SECONDARY_V4} on eth1");
+    site.until_condition("web", &announced_by("n1")).await;
 
     site.announcers["n1"].signal("STOP").await.unwrap();
     site.until_condition("web", "on eth0, the interface of its default route").await;
     site.patch_node("n1", json!({"spec": {"unschedulable": true}})).await;
     site.announcers["n1"].signal("CONT").await.unwrap();
-    site.until_condition("web", &on("n1")).await;
+    site.until_condition("web", &announced_by("n1")).await;
     until_metric("n2", "addresses{state=\"standby\"} 1").await;
-    reached("client", SIDE, |node| node == "n1").await;
+    until_reached("client", SECONDARY_V4, |node| node == "n1").await;
 
     // The holder loses its own address, as when a DHCP lease expires.
     site.patch_node("n1", json!({"spec": {"unschedulable": false}})).await;
     build("plug n2 eth1 side n2-eth1 203.0.113.12/24 fd00:3::12/64; ip -n n1 -4 addr flush dev eth1");
-    reached("client", SIDE, |node| node == "n2").await;
-    site.until_condition("web", &on("n2")).await;
+    until_reached("client", SECONDARY_V4, |node| node == "n2").await;
+    site.until_condition("web", &announced_by("n2")).await;
     sh("ip -n n2 link set eth1 down; ip -n n2 link set eth1 name side0 up");
     site.until_condition("web", "on side0").await;
 }
@@ -58,23 +58,23 @@ async fn a_node_in_the_subnet_beats_one_that_falls_back_to_its_default_route() {
 #[ignore = "needs root and network tools"]
 async fn an_address_keeps_its_interface_and_nodes_when_its_pool_shrinks_or_is_deleted() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
-    add_side_network("1 2");
+    add_secondary_network("1 2");
     sh("for n in 1 2; do ip -n n$n -4 addr flush dev eth1; done");
     site.start_announcers("").await;
     let selector = json!({"matchLabels": {"name": "n2"}});
     site.create_pool(
-        json!({"addresses": [format!("{SIDE}/32")], "interfaces": ["eth1"], "nodeSelector": selector}),
+        json!({"addresses": [format!("{SECONDARY_V4}/32")], "interfaces": ["eth1"], "nodeSelector": selector}),
     )
     .await;
     site.create_service("web", json!({})).await;
-    only_answering(SIDE, "n2-eth1").await;
+    until_only_responder(SECONDARY_V4, "n2-eth1").await;
 
     site.send("PATCH", &format!("{POOLS}/lan"), json!({"spec": {"addresses": ["203.0.113.200/32"]}})).await;
     site.announcers.clear();
     site.start_announcers("").await;
-    only_answering(SIDE, "n2-eth1").await;
+    until_only_responder(SECONDARY_V4, "n2-eth1").await;
     site.send("DELETE", &format!("{POOLS}/lan"), json!({})).await;
-    only_answering(SIDE, "n2-eth1").await;
+    until_only_responder(SECONDARY_V4, "n2-eth1").await;
 
     // Restarted announcers cannot know which interface the deleted pool named, and they do not guess.
     site.announcers.clear();
@@ -85,7 +85,7 @@ async fn an_address_keeps_its_interface_and_nodes_when_its_pool_shrinks_or_is_de
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn only_a_node_with_ipv6_answers_for_it_and_only_on_the_interface_with_the_route() {
+async fn a_node_answers_only_for_enabled_ip_families_and_on_the_interface_with_the_route() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     build(
         "ip netns exec n1 sh -c 'echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6'
@@ -95,12 +95,12 @@ async fn only_a_node_with_ipv6_answers_for_it_and_only_on_the_interface_with_the
     site.start_announcers("").await;
     site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")]})).await;
     site.create_service("web", json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}})).await;
-    only_answering(V4, "n1").await;
-    only_answering(V6, "n2").await;
+    until_only_responder(V4, "n1").await;
+    until_only_responder(V6, "n2").await;
     assert!(site.announcers.remove("n1").unwrap().terminate().await.unwrap().success());
-    only_answering(V4, "n2").await;
+    until_only_responder(V4, "n2").await;
     sh("ip -n n2 route del 192.0.2.0/24 dev eth0");
-    only_answering(V4, "n2-eth1").await;
+    until_only_responder(V4, "n2-eth1").await;
 
     assert!(site.announcers.remove("n2").unwrap().terminate().await.unwrap().success());
     assert!(site.condition("web").await.starts_with("False NoAnnouncer"));
@@ -108,26 +108,26 @@ async fn only_a_node_with_ipv6_answers_for_it_and_only_on_the_interface_with_the
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn a_holder_with_a_dead_proxy_or_without_reception_is_replaced() {
+async fn a_holder_is_replaced_if_its_proxy_is_unhealthy_or_it_receives_no_packets() {
     let mut site = Site::without_announcers(Server::Lab, 3).await;
     let checks = ["n1", "n2", "n3"].map(|node| (node, health_check(node)));
     site.start_announcers("--proxy-healthz-address=127.0.0.1:10256").await;
     site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
     site.create_service("web", json!({})).await;
-    let first = site.holder("web", V4).await;
+    let first = site.until_holder("web", V4).await;
 
     for (node, is_healthy) in &checks {
         is_healthy.store(*node != first, Ordering::Relaxed);
     }
-    let second = reached("client", V4, |node| node != first).await;
+    let second = until_reached("client", V4, |node| node != first).await;
     until_logged(site.announcers.get_mut(&first).unwrap(), "this node's proxy is unhealthy").await;
 
     sh(&format!(
         "nft 'table bridge block {{ chain post {{ type filter hook postrouting priority 0; oifname {second} drop; }}; }}'"
     ));
-    let third = reached("client", V4, |node| node != second).await;
+    let third = until_reached("client", V4, |node| node != second).await;
     assert_ne!(third, first);
-    assert_eq!(site.holder("web", V4).await, third);
+    assert_eq!(site.until_holder("web", V4).await, third);
 }
 
 #[tokio::test]
@@ -138,11 +138,11 @@ async fn a_holder_without_the_api_server_is_replaced_when_its_pod_moves() {
     site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
     site.set_endpoints("web", &[("n1", "ready")]).await;
     site.create_service("web", json!({"spec": {"externalTrafficPolicy": "Local"}})).await;
-    assert_eq!(site.holder("web", V4).await, "n1");
+    assert_eq!(site.until_holder("web", V4).await, "n1");
 
     sh("ip -n n1 link set lo down");
     site.set_endpoints("web", &[("n2", "ready")]).await;
-    only_answering(V4, "n2").await;
+    until_only_responder(V4, "n2").await;
     site.until_condition("web", "node n2 announces").await;
 }
 
@@ -150,7 +150,7 @@ async fn a_holder_without_the_api_server_is_replaced_when_its_pod_moves() {
 #[ignore = "needs root and network tools"]
 async fn an_interface_without_an_address_works_with_the_settings_of_the_guide() {
     let mut site = Site::without_announcers(Server::Lab, 1).await;
-    add_side_network("1");
+    add_secondary_network("1");
     build(
         "ip -n n1 -4 addr flush dev eth1; plug router eth2 side router-eth2 203.0.113.1/24 fd00:3::1/64
         ip netns exec n1 nft insert rule inet test pre tcp dport 80 dnat ip to 192.0.2.11:8000
@@ -163,11 +163,11 @@ async fn an_interface_without_an_address_works_with_the_settings_of_the_guide() 
     };
     set_filter(2);
     site.start_announcers("").await;
-    site.create_pool(json!({"addresses": [format!("{SIDE}/32")], "interfaces": ["eth1"]})).await;
+    site.create_pool(json!({"addresses": [format!("{SECONDARY_V4}/32")], "interfaces": ["eth1"]})).await;
     site.create_service("web", json!({})).await;
-    only_answering(SIDE, "n1-eth1").await;
-    let attempt = inside("far", || exchange(&format!("{SIDE}:80"), "", 1));
+    until_only_responder(SECONDARY_V4, "n1-eth1").await;
+    let attempt = in_namespace("far", || exchange(&format!("{SECONDARY_V4}:80"), "", 1));
     assert_eq!(attempt.join().unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
     set_filter(0);
-    reached("far", SIDE, |node| node == "n1").await;
+    until_reached("far", SECONDARY_V4, |node| node == "n1").await;
 }

@@ -22,7 +22,7 @@ use service_tests::{
 use tokio::{net::TcpStream, process::Command, task::JoinSet};
 
 use super::lan;
-use crate::node::{BINARY, inside, sh, until_logged};
+use crate::node::{BINARY, in_namespace, sh, until_logged};
 
 pub(super) const SERVICES: &str = "/api/v1/namespaces/default/services";
 pub(super) const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
@@ -97,7 +97,7 @@ impl Site {
             control_plane,
             dir,
         };
-        site.define_kinds().await;
+        site.install_crds().await;
         for node in &site.nodes {
             let addresses = ["192.0.2.1", "fd00:1::1"]
                 .map(|prefix| json!({"type": "InternalIP", "address": format!("{prefix}{}", &node[1..])}));
@@ -122,8 +122,8 @@ impl Site {
         site
     }
 
-    async fn define_kinds(&self) {
-        let own = serde_json::to_value(service_api::crds::load_balancer_definition()).unwrap();
+    async fn install_crds(&self) {
+        let pool_crd = serde_json::to_value(service_api::crds::load_balancer_definition()).unwrap();
         let metallb = ["IPAddressPool", "L2Advertisement"].map(|kind| {
             let plural = format!("{}s", kind.to_lowercase());
             let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
@@ -133,7 +133,7 @@ impl Site {
                 "spec": {"group": "metallb.io", "scope": "Namespaced", "names": {"kind": kind, "plural": plural}, "versions": [version]},
             })
         });
-        for definition in metallb.into_iter().chain([own]) {
+        for definition in metallb.into_iter().chain([pool_crd]) {
             let spec = &definition["spec"];
             let parts = [&spec["group"], &spec["versions"][0]["name"], &spec["names"]["plural"]];
             let path = format!("/apis/{}", parts.map(|part| part.as_str().unwrap()).join("/"));
@@ -175,7 +175,7 @@ impl Site {
             let process = self.announcer(&node, flags).await;
             self.announcers.insert(node, process);
         }
-        self.until_all_are_heard().await;
+        self.until_all_peers_seen().await;
     }
 
     /// Starts a new announcer on a node, and then stops the node's old announcer, as the DaemonSet does.
@@ -187,7 +187,7 @@ impl Site {
         }
     }
 
-    pub(super) async fn until_all_are_heard(&self) {
+    pub(super) async fn until_all_peers_seen(&self) {
         for node in self.announcers.keys() {
             until_metric(node, &format!("peers {}", self.announcers.len() - 1)).await;
         }
@@ -274,18 +274,18 @@ impl Site {
     pub(super) async fn until_warning(&self, service: &str, reason: &str) {
         eventually(&format!("the Event {reason} about {service}"), async || {
             let events = self.get("/api/v1/namespaces/default/events").await;
-            let is_it = |event: &Value| {
+            let is_wanted_warning = |event: &Value| {
                 event["involvedObject"]["name"] == service
                     && event["reason"] == reason
                     && event["type"] == "Warning"
             };
-            events["items"].as_array().unwrap().iter().any(is_it).then_some(())
+            events["items"].as_array().unwrap().iter().any(is_wanted_warning).then_some(())
         })
         .await;
     }
 
     /// Waits until exactly one node answers for the address and the Service's condition names that node. Returns the node's name.
-    pub(super) async fn holder(&self, service: &str, address: &str) -> String {
+    pub(super) async fn until_holder(&self, service: &str, address: &str) -> String {
         eventually(&format!("one holder of {address}, which the condition names"), async || {
             let node = lan::sole_responder(address).await?;
             let condition = self.condition(service).await;
@@ -336,7 +336,8 @@ pub(super) async fn until_metric(node: &str, sample: &str) {
 fn relays(nodes: &[String], proxy: &Proxy) -> JoinSet<()> {
     let address: std::net::SocketAddr = proxy.url().trim_start_matches("http://").parse().unwrap();
     let relay = |node: &String| {
-        let listener = inside(node, move || std::net::TcpListener::bind(address).unwrap()).join().unwrap();
+        let listener =
+            in_namespace(node, move || std::net::TcpListener::bind(address).unwrap()).join().unwrap();
         listener.set_nonblocking(true).unwrap();
         async move {
             let (listener, mut connections) =

@@ -18,7 +18,7 @@ use tokio::process::Command;
 pub(super) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/servicepools";
 const LEDGER: &str = "--controllers=ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
-const OPEN: &str = "--authorization-always-allow-paths=/*";
+const ALLOW_ALL_PATHS: &str = "--authorization-always-allow-paths=/*";
 
 /// How the consumers are started.
 #[derive(Clone, Copy, Default)]
@@ -60,9 +60,12 @@ impl Consumers {
             async |log: &str, args: &[&str]| start_controllers(command(args), &dir.join(log)).await.unwrap();
         let proxy = command(&["proxy", "--hostname-override=node", "--nodeport-addresses=all"]);
         let proxy = setup.proxy.then(|| Process::start(proxy, &dir.join("proxy.log")).unwrap());
-        let run = start("run.log", &["run", "--leader-elect=false", "--page", OPEN]).await;
-        let ledger = start("ledger.log", &["run", "--leader-elect=false", "--context=c", LEDGER, OPEN]).await;
-        let webhook = start("webhook.log", &["webhook", "--webhook-port=0", "--context=c", OPEN]).await;
+        let run = start("run.log", &["run", "--leader-elect=false", "--page", ALLOW_ALL_PATHS]).await;
+        let ledger =
+            start("ledger.log", &["run", "--leader-elect=false", "--context=c", LEDGER, ALLOW_ALL_PATHS])
+                .await;
+        let webhook =
+            start("webhook.log", &["webhook", "--webhook-port=0", "--context=c", ALLOW_ALL_PATHS]).await;
         Self { run, ledger, webhook, proxy, files, round: 0 }
     }
 
@@ -80,7 +83,7 @@ impl Consumers {
         program().args(args).env("KUBECONFIG", &self.files).kill_on_drop(true).output().await.unwrap()
     }
 
-    pub(super) async fn all_log(&self, words: &str) {
+    pub(super) async fn until_all_logged(&self, words: &str) {
         eventually(words, async || {
             self.processes().all(|process| process.output().contains(words)).then_some(())
         })
@@ -88,19 +91,19 @@ impl Consumers {
     }
 
     /// Creates a Service and a pool directly on the server, and waits until every consumer has acted on them.
-    pub(super) async fn see_changes(&mut self, server: &Client) {
-        self.see_service(server).await;
-        self.see_pool(server).await;
+    pub(super) async fn until_changes_seen(&mut self, server: &Client) {
+        self.until_service_seen(server).await;
+        self.until_pool_seen(server).await;
         for process in [&self.run, &self.ledger, &self.webhook] {
             let fresh = r#"service_controller_watch_stale_seconds{kind="services"} 0.0"#;
-            until(&admin(process), "/metrics", |text| {
+            until(&secure_port_client(process), "/metrics", |text| {
                 text.as_str().unwrap().lines().any(|line| line == fresh)
             })
             .await;
         }
     }
 
-    pub(super) async fn see_service(&mut self, server: &Client) {
+    pub(super) async fn until_service_seen(&mut self, server: &Client) {
         self.round += 1;
         let name = format!("round-{}", self.round);
         let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
@@ -108,7 +111,7 @@ impl Consumers {
         assert_eq!(code, 201, "{created}");
         let has_name = |body: &Value| body.to_string().contains(&name);
         until(server, "/apis/discovery.k8s.io/v1/endpointslices", has_name).await;
-        until(&admin(&self.run), "/page/data", |data| has_name(&data["rows"]["services"])).await;
+        until(&secure_port_client(&self.run), "/page/data", |data| has_name(&data["rows"]["services"])).await;
         if self.proxy.is_some() {
             let element = format!("{} . tcp . 80", created["spec"]["clusterIP"].as_str().unwrap());
             eventually("the proxy's rule", async || {
@@ -118,7 +121,7 @@ impl Consumers {
         }
     }
 
-    pub(super) async fn see_pool(&self, server: &Client) {
+    pub(super) async fn until_pool_seen(&self, server: &Client) {
         let (name, port) = (format!("round-{}", self.round), 30_000 + 2 * self.round);
         let labels = json!({"pool": name});
         let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": name},
@@ -162,7 +165,7 @@ fn program() -> Command {
 }
 
 /// A client for the secure port of a process.
-pub(super) fn admin(process: &Process) -> Client {
+pub(super) fn secure_port_client(process: &Process) -> Client {
     Client::new(secure_port(process).unwrap())
 }
 

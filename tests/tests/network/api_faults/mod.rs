@@ -20,7 +20,7 @@ use service_tests::{
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use consumers::{BINARY, Consumers, Setup, admin, nft, until};
+use consumers::{BINARY, Consumers, Setup, nft, secure_port_client, until};
 use gateway::{Fault, Gateway};
 
 const WITH_PROXY: Setup = Setup { proxy: true, http1: false, protobuf: false };
@@ -43,14 +43,14 @@ impl Fixture {
         let (dir, server) = (tempfile::tempdir().unwrap(), server(setup).await);
         let gateway = Gateway::start(server.target.clone(), dir.path()).await;
         let mut consumers = Consumers::start(&gateway.kubeconfig(), dir.path(), setup).await;
-        consumers.see_changes(&server.client).await;
+        consumers.until_changes_seen(&server.client).await;
         assert_eq!(gateway.has_carried_protobuf(), setup.protobuf);
         Self { consumers, gateway, server, _dir: dir }
     }
 
-    async fn recovers(&mut self, fault: &str) {
+    async fn until_recovered(&mut self, fault: &str) {
         let start = Instant::now();
-        self.consumers.see_changes(&self.server.client).await;
+        self.consumers.until_changes_seen(&self.server.client).await;
         println!("{fault}: all consumers recovered after {:.1?}", start.elapsed());
     }
 
@@ -67,14 +67,17 @@ impl Fixture {
     }
 
     /// Waits until the controllers report stale caches. No liveness check may fail, or an outage would restart every pod.
-    async fn shows_staleness(&self) {
+    async fn until_stale(&self) {
         for process in [&self.consumers.run, &self.consumers.ledger] {
-            let admin = admin(process);
-            until(&admin, "/readyz?verbose", |text| text.to_string().contains("[-]watches failed")).await;
-            assert_eq!(admin.get("/readyz").await.unwrap().0, 503);
-            assert_eq!(admin.get("/livez").await.unwrap().0, 200);
+            let secure_port_client = secure_port_client(process);
+            until(&secure_port_client, "/readyz?verbose", |text| {
+                text.to_string().contains("[-]watches failed")
+            })
+            .await;
+            assert_eq!(secure_port_client.get("/readyz").await.unwrap().0, 503);
+            assert_eq!(secure_port_client.get("/livez").await.unwrap().0, 200);
         }
-        assert_eq!(admin(&self.consumers.webhook).get("/readyz").await.unwrap().0, 200);
+        assert_eq!(secure_port_client(&self.consumers.webhook).get("/readyz").await.unwrap().0, 200);
         if self.consumers.proxy.is_some() {
             let local = |port: u16| {
                 Client::new(Target { authority: format!("127.0.0.1:{port}"), tls: None, token: None })
@@ -127,14 +130,14 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
     let (requests, seconds) = fixture.apply_fault(Fault::Throttle).await;
     assert!(requests <= 1 + seconds / 2, "Retry-After is ignored: {requests} requests per watch");
     fixture.gateway.set(Fault::None);
-    fixture.recovers("429").await;
+    fixture.until_recovered("429").await;
 
     let bad_frames = [Fault::Frame(1 << 20), Fault::Frame(u32::MAX)].into_iter().filter(|_| setup.protobuf);
     for fault in bad_frames.chain([Fault::ShortWatches]) {
         let (requests, seconds) = fixture.apply_fault(fault).await;
         assert!(requests <= 12 + 2 * seconds, "no backoff: {requests} requests per watch");
         fixture.gateway.set(Fault::None);
-        fixture.recovers("short watches").await;
+        fixture.until_recovered("short watches").await;
     }
 
     fixture.apply_fault(Fault::Expired).await;
@@ -142,7 +145,7 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
     eventually("a relist", async || fixture.gateway.requests().iter().find(is_list).map(drop)).await;
     assert!(fixture.gateway.requests().iter().filter(is_list).all(|query| query.contains("limit=")));
     fixture.gateway.set(Fault::None);
-    fixture.recovers("410").await;
+    fixture.until_recovered("410").await;
 
     // A new server has lower resource versions, like a server that was restored from a backup. These writes raise the old server's resource
     // versions further.
@@ -150,21 +153,21 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
         let patch = serde_json::json!({"metadata": {"labels": {"write": index.to_string()}}});
         fixture.server.send("PATCH", "/api/v1/namespaces/default", &patch).await.unwrap();
     }
-    fixture.consumers.see_changes(&fixture.server.client).await;
+    fixture.consumers.until_changes_seen(&fixture.server.client).await;
     let _original = std::mem::replace(&mut fixture.server, server(setup).await);
     fixture.gateway.set(Fault::Undecodable);
     fixture.gateway.switch_to(fixture.server.target.clone());
     fixture.gateway.reset();
-    fixture.consumers.all_log("default/broken").await;
-    until(&admin(&fixture.consumers.run), "/page/data", |data| {
+    fixture.consumers.until_all_logged("default/broken").await;
+    until(&secure_port_client(&fixture.consumers.run), "/page/data", |data| {
         !data["rows"]["services"].to_string().contains("round-")
     })
     .await;
-    fixture.recovers("restore with an undecodable object").await;
+    fixture.until_recovered("restore with an undecodable object").await;
 
     fixture.gateway.rotate_ca();
     fixture.gateway.reset();
-    fixture.recovers("CA rotation").await;
+    fixture.until_recovered("CA rotation").await;
     for log in fixture.consumers.processes().map(service_tests::servers::process::Process::output) {
         assert!(!log.contains(" { ") && !log.contains("\"items\""), "debug output or a response body: {log}");
     }
@@ -175,27 +178,27 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 #[case::protobuf(Setup { protobuf: true, ..Setup::default() })]
 #[tokio::test]
-async fn commands_retry_and_a_missing_permission_is_named(#[case] setup: Setup) {
+async fn commands_retry_when_throttled_and_a_missing_permission_is_reported(#[case] setup: Setup) {
     let mut fixture = Fixture::start(setup).await;
     fixture.gateway.set(Fault::Throttle);
-    let relent = async {
+    let stop_throttling = async {
         eventually("a request", async || fixture.gateway.requests().pop()).await;
         fixture.gateway.set(Fault::None);
     };
-    let (output, ()) = tokio::join!(fixture.consumers.command(&["ranges"]), relent);
+    let (output, ()) = tokio::join!(fixture.consumers.command(&["ranges"]), stop_throttling);
     assert!(output.status.success(), "{output:?}");
 
     fixture.apply_fault(Fault::Forbidden).await;
     let diff = fixture.consumers.command(&["diff"]).await;
     assert_eq!(diff.status.code(), Some(2), "{diff:?}");
     assert!(String::from_utf8_lossy(&diff.stderr).contains("cannot list or watch services"), "{diff:?}");
-    fixture.shows_staleness().await;
+    fixture.until_stale().await;
     for process in fixture.consumers.processes() {
         assert_eq!(process.output().matches(r#"lacks="list services""#).count(), 1);
     }
     fixture.gateway.set(Fault::None);
-    fixture.recovers("403").await;
-    until(&admin(&fixture.consumers.run), "/readyz", |text| text == "ok").await;
+    fixture.until_recovered("403").await;
+    until(&secure_port_client(&fixture.consumers.run), "/readyz", |text| text == "ok").await;
 }
 
 #[rstest]
@@ -207,8 +210,8 @@ async fn tcp_keepalive_detects_dropped_packets(#[case] setup: Setup) {
     let mut fixture = Fixture::start(Setup { http1: true, ..setup }).await;
     let ports: Vec<_> = fixture.gateway.client_ports().iter().map(u16::to_string).collect();
     drop_packets(&fixture.gateway, &ports.join(",")).await;
-    fixture.recovers("dropped packets").await;
-    fixture.consumers.all_log("lost the connection").await;
+    fixture.until_recovered("dropped packets").await;
+    fixture.consumers.until_all_logged("lost the connection").await;
 }
 
 #[rstest]
@@ -219,8 +222,8 @@ async fn tcp_keepalive_detects_dropped_packets(#[case] setup: Setup) {
 async fn pings_detect_a_dead_server_behind_a_load_balancer(#[case] setup: Setup) {
     let mut fixture = Fixture::start(setup).await;
     fixture.gateway.freeze();
-    fixture.recovers("frozen connections").await;
-    fixture.consumers.all_log("lost the connection").await;
+    fixture.until_recovered("frozen connections").await;
+    fixture.consumers.until_all_logged("lost the connection").await;
 }
 
 #[rstest]
@@ -232,14 +235,14 @@ async fn a_power_cut_shows_as_staleness_until_the_server_returns(#[case] setup: 
     let mut fixture = Fixture::start(setup).await;
     drop_packets(&fixture.gateway, "1-65535").await;
     fixture.gateway.reset();
-    fixture.shows_staleness().await;
-    fixture.consumers.all_log("cannot be reached").await;
+    fixture.until_stale().await;
+    fixture.consumers.until_all_logged("cannot be reached").await;
     nft("delete table inet fault").await;
-    fixture.recovers("power cut").await;
+    fixture.until_recovered("power cut").await;
 }
 
 #[tokio::test]
-async fn an_unedited_placeholder_is_named_with_its_remedy() {
+async fn an_unedited_api_server_placeholder_is_reported_with_a_fix() {
     let mut command = tokio::process::Command::new(BINARY);
     command.args(["run", "--secure-port=0"]).env_clear().env("KUBERNETES_SERVICE_HOST", "REPLACE-ME");
     let output = command.output().await.unwrap();

@@ -11,7 +11,7 @@ use service_tests::{
 
 use super::{
     WITH_PROXY,
-    consumers::{Consumers, admin, until},
+    consumers::{Consumers, secure_port_client, until},
 };
 
 #[rstest]
@@ -31,7 +31,7 @@ async fn everything_supported_runs_and_the_rest_is_named_once(
     let (client, dir) = (Client::new(server.target.clone()), tempfile::tempdir().unwrap());
     let mut consumers =
         Consumers::start(&kubeconfig_text(&server.target.url()), dir.path(), WITH_PROXY).await;
-    consumers.see_service(&client).await;
+    consumers.until_service_seen(&client).await;
 
     for crd in service_api::crds::definitions() {
         let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
@@ -40,7 +40,7 @@ async fn everything_supported_runs_and_the_rest_is_named_once(
     }
     let diff = consumers.command(&["diff", "--shadow-grace=1s"]).await;
     assert!(diff.status.success(), "{diff:?}");
-    consumers.see_pool(&client).await;
+    consumers.until_pool_seen(&client).await;
 
     for process in consumers.processes() {
         assert_eq!(
@@ -53,7 +53,8 @@ async fn everything_supported_runs_and_the_rest_is_named_once(
     }
     let served =
         format!(r#"service_controller_kind_served{{kind="servicecidrs"}} {}"#, u8::from(serves_cidrs));
-    until(&admin(&consumers.run), "/metrics", |text| text.as_str().unwrap().contains(&served)).await;
+    until(&secure_port_client(&consumers.run), "/metrics", |text| text.as_str().unwrap().contains(&served))
+        .await;
     // kube-apiserver's own repair loop emits a warning if it sees a new Service before its IPAddress.
     let is_ours =
         |event: &&serde_json::Value| event["metadata"]["managedFields"][0]["manager"] != "kube-apiserver";

@@ -8,7 +8,7 @@ use crate::node::{BINARY, CLUSTER_IP, NODE_PORT, Node, from_client, sh};
 
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
-async fn the_proxy_loads_its_modules_and_names_a_missing_one() {
+async fn the_proxy_loads_its_kernel_modules_and_reports_a_missing_module() {
     require_guest();
     let node = Node::start().await;
     assert!(!sh("cat /proc/modules").contains("nf_"), "this test must run first");
@@ -16,7 +16,7 @@ async fn the_proxy_loads_its_modules_and_names_a_missing_one() {
     assert_eq!(sh("cat /proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait"), "3600\n");
 
     sh("iptables -P FORWARD DROP");
-    let ours = node.ours("--cluster-cidr=10.244.0.0/16 --rule-layout=shared").await;
+    let ours = node.start_our_proxy("--cluster-cidr=10.244.0.0/16 --rule-layout=shared").await;
     assert!(from_client(CLUSTER_IP).is_some() && from_client(NODE_PORT).is_some());
     assert!(!ours.output().contains("WARN"), "{}", ours.output());
     assert!(!sh("cat /proc/modules").contains("ip_vs"));

@@ -14,9 +14,9 @@ use std::{
 };
 
 use super::until;
-use crate::node::inside;
+use crate::node::in_namespace;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,13 +25,13 @@ pub(super) enum Protocol {
     Udp,
 }
 
-fn on<T: Send + 'static>(host: &str, run: impl FnOnce() -> T + Send + 'static) -> T {
-    if host == "node" { run() } else { inside(host, run).join().unwrap() }
+fn run_on_host<T: Send + 'static>(host: &str, run: impl FnOnce() -> T + Send + 'static) -> T {
+    if host == "node" { run() } else { in_namespace(host, run).join().unwrap() }
 }
 
 pub(super) fn serve(host: &str, address: &'static str) {
     let (tcp, udp) =
-        on(host, move || (TcpListener::bind(address).unwrap(), UdpSocket::bind(address).unwrap()));
+        run_on_host(host, move || (TcpListener::bind(address).unwrap(), UdpSocket::bind(address).unwrap()));
     thread::spawn(move || {
         while let Ok((mut stream, peer)) = tcp.accept() {
             thread::spawn(move || {
@@ -50,16 +50,16 @@ pub(super) fn serve(host: &str, address: &'static str) {
 
 fn open(host: &str, protocol: Protocol, to: &str) -> io::Result<File> {
     let to: SocketAddr = to.parse().unwrap();
-    on(host, move || {
+    run_on_host(host, move || {
         let socket = if protocol == Protocol::Tcp {
-            let stream = TcpStream::connect_timeout(&to, PATIENCE)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
+            let stream = TcpStream::connect_timeout(&to, TIMEOUT)?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
             OwnedFd::from(stream)
         } else {
             // An IPv6 socket can also reach IPv4 addresses. Java uses its sockets in this way.
             let socket = UdpSocket::bind("[::]:0")?;
             socket.connect(to)?;
-            socket.set_read_timeout(Some(PATIENCE))?;
+            socket.set_read_timeout(Some(TIMEOUT))?;
             OwnedFd::from(socket)
         };
         Ok(socket.into())

@@ -14,7 +14,7 @@ use super::{
     },
     require_guest, until,
 };
-use crate::node::{BINARY, Node, SERVING, WAITING, get, inside, sh, until_logged, until_status};
+use crate::node::{BINARY, Node, SERVING, WAITING, get, in_namespace, sh, until_logged, until_status};
 
 const NETWORK: &str = "
     modprobe nf_conntrack; sysctl -qw net.ipv6.conf.default.accept_dad=0 net.ipv6.conf.all.forwarding=1 net.ipv4.icmp_ratelimit=0
@@ -27,7 +27,7 @@ const NETWORK: &str = "
     attach server 10.244.1 fd00:244:0:1; attach pod 10.244.2 fd00:244:0:2; attach outside 192.0.2 2001:db8
     ip route add default via 192.0.2.2; ip route add default via 2001:db8::2";
 /// Without `clusterCIDR`, the proxy's own rules masquerade no connection to a cluster IP.
-const MODE: &str = "mode: ipvs\nipvs: {strictARP: true}";
+const IPVS_CONFIG: &str = "mode: ipvs\nipvs: {strictARP: true}";
 const DRAINING: &str = "draining IPVS";
 const DRAINED: &str = "removed kube-ipvs0";
 const WEB: &str = "10.96.0.77:80";
@@ -77,7 +77,7 @@ async fn start_node() -> Node {
     serve("server", "10.244.1.2:8080");
     serve("server", "[fd00:244:0:1::2]:8080");
     serve("node", "[::]:22");
-    node.configure(MODE, "");
+    node.configure(IPVS_CONFIG, "");
     node
 }
 
@@ -169,7 +169,7 @@ async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
     let limit = seconds_left(&first);
     first.kill().await.unwrap();
     node.lab.ok("delete service other").await;
-    let second = node.ours("").await;
+    let second = node.start_our_proxy("").await;
     assert!(seconds_left(&second) < limit, "a restart does not extend the drain");
     for (host, to) in [("node", OTHER), ("node", "192.0.2.1:30078"), ("outside", "192.0.2.1:30078")] {
         assert!(request(host, Tcp, to).is_err(), "from {host} to {to}");
@@ -181,7 +181,7 @@ async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
     // A datagram can be lost at the moment at which its virtual server is deleted.
     flows.iter().for_each(Flow::pause);
     second.terminate().await.unwrap();
-    let third = node.ours("--ipvs-drain-timeout=1s").await;
+    let third = node.start_our_proxy("--ipvs-drain-timeout=1s").await;
     has(&third.output(), &["before all connections have closed", DRAINED]);
     for (flow, error) in failures(&flows).await {
         let was_reset = matches!(error, ConnectionReset | ConnectionAborted);
@@ -214,7 +214,7 @@ async fn the_drain_follows_changes_and_ends_with_the_last_connection() {
         .ok(r#"patch service idle -p {"spec":{"externalTrafficPolicy":"Local","healthCheckNodePort":30100}}"#)
         .await;
     until("a health check on a load balancer address", || {
-        inside("outside", || get("198.51.100.77:30100")).join().unwrap().ends_with("200")
+        in_namespace("outside", || get("198.51.100.77:30100")).join().unwrap().ends_with("200")
     })
     .await;
     sh("nft delete table ip ipvs-drain");
@@ -288,7 +288,7 @@ async fn an_external_address_leaves_the_node_with_its_service() {
 
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
-async fn a_local_policy_that_ipvs_ignores_is_ignored_in_mode_ipvs_and_named_in_other_modes() {
+async fn a_local_policy_that_ipvs_ignores_is_ignored_in_mode_ipvs_and_reported_in_other_modes() {
     let node = start_node().await;
     node.lab.ok(r#"patch service web -p {"spec":{"externalTrafficPolicy":"Local"}}"#).await;
     let remote = json!([{"op": "replace", "path": "/endpoints/0/nodeName", "value": "n2"}]);
@@ -301,7 +301,7 @@ async fn a_local_policy_that_ipvs_ignores_is_ignored_in_mode_ipvs_and_named_in_o
     has(ours.output().split_once("taking over").unwrap().0, &[warning, "clusterCIDR"]);
 
     ours.terminate().await.unwrap();
-    let ours = node.ours("").await;
+    let ours = node.start_our_proxy("").await;
     assert!(!ours.output().contains(warning), "{}", ours.output());
     request("pod", Tcp, "198.51.100.77:80").unwrap();
 }
@@ -377,7 +377,7 @@ async fn virtual_servers_without_their_interface_are_removed() {
     kube_proxy(&node).await.terminate().await.unwrap();
     sh("ip link delete kube-ipvs0");
     node.lab.ok("delete service other").await;
-    let _ours = node.ours("").await;
+    let _ours = node.start_our_proxy("").await;
     assert_nothing_is_left("");
 }
 
@@ -390,7 +390,7 @@ async fn kube_proxy_breaks_connections_when_it_changes_its_own_mode() {
     let flows = start_flows();
     upstream.terminate().await.unwrap();
     node.configure("mode: nftables", "");
-    let _upstream = node.kube_proxy().await;
+    let _upstream = node.start_kube_proxy().await;
     let broken = failures(&flows).await;
     println!("kube-proxy interrupted {} of {} flows: {broken:?}", broken.len(), flows.len());
     assert!(!broken.is_empty());

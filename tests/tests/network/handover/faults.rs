@@ -19,13 +19,13 @@ use crate::node::{
     until_status,
 };
 
-const PODS: &str = "--cluster-cidr=10.244.0.0/16";
+const CLUSTER_CIDR_FLAG: &str = "--cluster-cidr=10.244.0.0/16";
 const NOT_SYNCED: &str = "kube-proxy runs but has not synced";
 const HEALTH_CHECK: &str = "192.0.2.1:30078";
 
 /// Puts a wrapper in front of `program` on `PATH`. While the file `fault` exists, the wrapper runs the shell command `fault` whenever its
 /// input is a sync of the proxy's rules.
-fn wrap(node: &Node, program: &str, fault: &str) {
+fn inject_sync_fault(node: &Node, program: &str, fault: &str) {
     let dir = node.dir.path().display();
     let real = sh(&format!("command -v {program}"));
     let script = format!(
@@ -63,7 +63,7 @@ async fn assert_follows_changes(node: &Node) {
 async fn restart(node: &Node, old: Process, flags: &str) -> Process {
     assert!(old.terminate().await.unwrap().success());
     assert!(from_client(NODE_PORT).is_some(), "the exit removed the rules");
-    node.ours(flags).await
+    node.start_our_proxy(flags).await
 }
 
 #[rstest]
@@ -72,14 +72,14 @@ async fn restart(node: &Node, old: Process, flags: &str) -> Process {
 #[case::nftables("nftables", &["nft"])]
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
-async fn a_kube_proxy_that_cannot_sync_does_not_get_the_node(#[case] mode: &str, #[case] failing: &[&str]) {
+async fn our_proxy_keeps_serving_while_kube_proxy_cannot_sync(#[case] mode: &str, #[case] failing: &[&str]) {
     let node = Node::start().await;
     // This label makes kube-proxy sync IPv6, which has no Services.
     node.lab.ok("label node n1 topology.kubernetes.io/zone=z").await;
     node.configure(&format!("mode: {mode}\n{mode}: {{syncPeriod: 1s}}"), "");
-    let mut ours = node.ours(PODS).await;
+    let mut ours = node.start_our_proxy(CLUSTER_CIDR_FLAG).await;
     for program in failing {
-        wrap(&node, program, "exit 1");
+        inject_sync_fault(&node, program, "exit 1");
     }
     let mut upstream = node.spawn_kube_proxy();
     if mode == "iptables" {
@@ -91,10 +91,10 @@ async fn a_kube_proxy_that_cannot_sync_does_not_get_the_node(#[case] mode: &str,
         until_logged(&mut upstream, "sync failed").await;
         ours.terminate().await.unwrap();
         until_status(METRICS, "200").await;
-        ours = node.ours(PODS).await;
+        ours = node.start_our_proxy(CLUSTER_CIDR_FLAG).await;
     }
 
-    let mut ours = restart(&node, ours, PODS).await;
+    let mut ours = restart(&node, ours, CLUSTER_CIDR_FLAG).await;
     has(&ours.output(), &[NOT_SYNCED]);
     assert_follows_changes(&node).await;
 
@@ -156,8 +156,8 @@ async fn a_proxy_that_cannot_list_leaves_the_ports_to_a_restarting_kube_proxy(
     #[case] change: &str,
 ) {
     let node = Node::start().await;
-    let flags = format!("proxy {PODS} --kubeconfig={}", denying_server(&node));
-    let upstream = node.kube_proxy().await;
+    let flags = format!("proxy {CLUSTER_CIDR_FLAG} --kubeconfig={}", denying_server(&node));
+    let upstream = node.start_kube_proxy().await;
     let mut ours = if was_waiting {
         let mut ours = node.spawn(BINARY, &flags);
         until_logged(&mut ours, WAITING).await;
@@ -171,7 +171,7 @@ async fn a_proxy_that_cannot_list_leaves_the_ports_to_a_restarting_kube_proxy(
     until_logged(&mut ours, "code 403").await;
     // If our proxy were going to take over the node, it would do so after two searches.
     until_searched(2).await;
-    let upstream = node.kube_proxy().await;
+    let upstream = node.start_kube_proxy().await;
     assert!(!upstream.output().contains("address already in use"), "{}", ours.output());
     until_logged(&mut ours, WAITING).await;
 }
@@ -181,9 +181,13 @@ async fn a_proxy_that_cannot_list_leaves_the_ports_to_a_restarting_kube_proxy(
 async fn health_check_node_ports_stay_open_during_a_slow_first_sync() {
     let node = Node::start().await;
     make_local_load_balancer(&node).await;
-    let mut ours = node.ours(PODS).await;
+    let mut ours = node.start_our_proxy(CLUSTER_CIDR_FLAG).await;
     let fault = node.dir.path().join("fault");
-    wrap(&node, "iptables-restore", &format!("while [ -e {} ]; do sleep 0.1; done", fault.display()));
+    inject_sync_fault(
+        &node,
+        "iptables-restore",
+        &format!("while [ -e {} ]; do sleep 0.1; done", fault.display()),
+    );
     let _upstream = node.spawn_kube_proxy();
     until("kube-proxy is known to be slow", || {
         has(&get(HEALTH_CHECK), &["# 200"]);
@@ -203,10 +207,10 @@ async fn saved_rules_of_kube_proxy_close_no_health_port(#[values("", "--backend=
     let node = Node::start().await;
     make_local_load_balancer(&node).await;
     let saved = node.dir.path().join("saved").display().to_string();
-    let upstream = node.kube_proxy().await;
+    let upstream = node.start_kube_proxy().await;
     sh(&format!("iptables-save >{saved}"));
     upstream.terminate().await.unwrap();
-    let ours = node.ours(&format!("{PODS} {backend}")).await;
+    let ours = node.start_our_proxy(&format!("{CLUSTER_CIDR_FLAG} {backend}")).await;
     sh(&format!("iptables-restore {saved}"));
     until("the saved rules are replaced", || {
         for url in [HEALTH_CHECK, "127.0.0.1:10256/healthz"] {
@@ -219,10 +223,10 @@ async fn saved_rules_of_kube_proxy_close_no_health_port(#[values("", "--backend=
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn a_canary_without_kube_proxy_does_not_freeze_legacy_iptables() {
+async fn a_leftover_canary_chain_does_not_stop_updates_to_legacy_iptables() {
     let node = Node::start().await;
     node.use_iptables("legacy");
-    let mut ours = node.ours("--backend=iptables --sync-period=1s").await;
+    let mut ours = node.start_our_proxy("--backend=iptables --sync-period=1s").await;
     sh("iptables -t nat -N KUBE-PROXY-CANARY");
     until_logged(&mut ours, "save its rules again").await;
     until("the canary is deleted", || !sh("iptables-save -t nat").contains("KUBE-PROXY-CANARY")).await;
@@ -250,10 +254,10 @@ async fn an_unprivileged_process_does_not_keep_the_proxy_waiting() {
     // A process is named after the symbolic link through which it was started.
     let link = node.dir.path().join("kube-proxy").display().to_string();
     sh(&format!("ln -s $(command -v tail) {link}"));
-    let mut named =
+    let mut impostor =
         node.spawn("setpriv", &format!("--bounding-set=-all --inh-caps=-all {link} -f /dev/null --"));
-    let mut ours = node.spawn(BINARY, &format!("proxy {PODS}"));
+    let mut ours = node.spawn(BINARY, &format!("proxy {CLUSTER_CIDR_FLAG}"));
     until_logged(&mut ours, SERVING).await;
     assert!(from_client(NODE_PORT).is_some());
-    named.check_running().unwrap();
+    impostor.check_running().unwrap();
 }

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use service_tests::{require, servers::process::Process};
 
 use crate::node::{
-    BINARY, Node, SERVING, WAITING, connect, exchange, get, inside, sh, until, until_logged, until_status,
+    BINARY, Node, SERVING, WAITING, connect, exchange, get, in_namespace, sh, until, until_logged,
+    until_status,
 };
 
 const NETWORK: &str = "
@@ -127,18 +128,18 @@ impl Proxy {
     }
 }
 
-struct Scene {
+struct Fixture {
     node: Node,
     families: &'static [Family],
     /// The index in `PODS` of the pod that is currently the Services' endpoint.
     pod: usize,
 }
 
-impl Scene {
+impl Fixture {
     async fn start(families: &'static [Family]) -> Self {
         let node = Node::with(NETWORK, &objects(families)).await;
         for name in PODS {
-            let listener = inside(name, || TcpListener::bind("[::]:8080").unwrap()).join().unwrap();
+            let listener = in_namespace(name, || TcpListener::bind("[::]:8080").unwrap()).join().unwrap();
             thread::spawn(move || {
                 while let Ok((mut stream, peer)) = listener.accept() {
                     let _ = write!(stream, "{name} {}", peer.ip().to_canonical());
@@ -162,8 +163,8 @@ impl Scene {
                 // On the single-stack nodes, our proxy can see kube-proxy's process. On the dual-stack nodes, it can see only kube-proxy's
                 // ports.
                 match self.families.len() {
-                    1 => self.node.kube_proxy_as(&require::variable("KUBE_PROXY_BINARY")).await,
-                    _ => self.node.kube_proxy().await,
+                    1 => self.node.start_kube_proxy_as(&require::variable("KUBE_PROXY_BINARY")).await,
+                    _ => self.node.start_kube_proxy().await,
                 }
             }
             Proxy::Ours(flag) => {
@@ -206,7 +207,7 @@ impl Scene {
             .flat_map(|family| [family.cluster_ip(STEADY), family.node_port(STEADY)])
             .collect();
         let (stop, stopped) = mpsc::channel();
-        let failures = inside("client", move || {
+        let failures = in_namespace("client", move || {
             let mut attempts = Vec::new();
             for target in targets.into_iter().cycle() {
                 attempts.push(thread::spawn(move || exchange(&target, "", 10).is_err()));
@@ -219,11 +220,11 @@ impl Scene {
         (stop, failures)
     }
 
-    async fn reaches(&self, from: &str, target: String, source: &str) {
+    async fn until_reaches(&self, from: &str, target: String, source: &str) {
         let expected = format!("{} {source}", PODS[self.pod]);
         until(&format!("{expected:?} from {target} to {from}"), || {
             let target = target.clone();
-            inside(from, move || connect(&target))
+            in_namespace(from, move || connect(&target))
                 .join()
                 .unwrap()
                 .is_ok_and(|response| response.starts_with(&expected))
@@ -234,11 +235,12 @@ impl Scene {
     async fn check_traffic(&self) {
         for family in self.families {
             for service in [PLAIN, STICKY] {
-                self.reaches("client", family.node_port(service), "").await;
-                self.reaches(PODS[1 - self.pod], family.cluster_ip(service), family.pods[1 - self.pod]).await;
-                self.reaches(PODS[self.pod], family.cluster_ip(service), "").await;
+                self.until_reaches("client", family.node_port(service), "").await;
+                self.until_reaches(PODS[1 - self.pod], family.cluster_ip(service), family.pods[1 - self.pod])
+                    .await;
+                self.until_reaches(PODS[self.pod], family.cluster_ip(service), "").await;
             }
-            self.reaches("client", family.node_port(LOCAL), family.client).await;
+            self.until_reaches("client", family.node_port(LOCAL), family.client).await;
         }
     }
 
@@ -265,18 +267,18 @@ impl Scene {
 
 /// Runs a sequence of seven hand-overs. The three values of `index` together cover all 21 ordered pairs of proxies that include one of our
 /// proxies.
-async fn walk(families: &'static [Family], overlap: bool, index: usize) {
+async fn run_hand_overs(families: &'static [Family], overlap: bool, index: usize) {
     let (ours, other) = (OURS[index], OURS[(index + 1) % OURS.len()]);
     let [iptables, nftables] = ["iptables", "nftables"].map(Proxy::KubeProxy);
-    let mut scene = Scene::start(families).await;
-    let (mut from, mut process) = (iptables, scene.launch(iptables, "").await);
-    scene.check_traffic().await;
+    let mut fixture = Fixture::start(families).await;
+    let (mut from, mut process) = (iptables, fixture.launch(iptables, "").await);
+    fixture.check_traffic().await;
     for to in [ours, ours, nftables, ours, other, ours, iptables] {
         println!("{from:?} to {to:?}, overlapping: {overlap}");
         // kube-proxy deletes the rules of the other mode before it writes its own.
         let seamless = matches!(to, Proxy::Ours(_)) || from.uses_iptables() == to.uses_iptables();
-        let traffic = seamless.then(|| scene.traffic());
-        process = scene.hand_over(process, from, to, overlap).await;
+        let traffic = seamless.then(|| fixture.traffic());
+        process = fixture.hand_over(process, from, to, overlap).await;
         if let Some((stop, failures)) = traffic {
             drop(stop);
             // Any commit of new rules can lose one packet that is in flight. A period without rules would make more connections fail.
@@ -287,9 +289,9 @@ async fn walk(families: &'static [Family], overlap: bool, index: usize) {
         assert_eq!(rules.contains("kube-proxy {"), !to.uses_iptables(), "from {from:?} to {to:?}:\n{rules}");
         assert_eq!(rules.contains("KUBE-SVC-"), to.uses_iptables(), "from {from:?} to {to:?}:\n{rules}");
         assert!(!(overlap && to == nftables && rules.contains("map endpoints")), "{rules}");
-        scene.check_traffic().await;
-        scene.change_endpoints().await;
-        scene.check_traffic().await;
+        fixture.check_traffic().await;
+        fixture.change_endpoints().await;
+        fixture.check_traffic().await;
         for path in ["10256/healthz", "10256/livez", "10249/metrics"] {
             until_status(&format!("127.0.0.1:{path}"), "200").await;
         }
@@ -311,7 +313,9 @@ fn every_hand_over_keeps_traffic_and_health_ports(#[case] families: &'static [Fa
         {
             let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let thread = thread::Builder::new().name(format!("{:?}, overlapping: {overlap}", OURS[index]));
-            thread.spawn_scoped(scope, move || runtime().block_on(walk(families, overlap, index))).unwrap();
+            thread
+                .spawn_scoped(scope, move || runtime().block_on(run_hand_overs(families, overlap, index)))
+                .unwrap();
         }
     });
 }
@@ -322,31 +326,31 @@ fn every_hand_over_keeps_traffic_and_health_ports(#[case] families: &'static [Fa
 async fn a_takeover_keeps_the_node_ports_of_a_family_that_the_node_does_not_list(
     #[values(OURS[0], OURS[1])] ours: Proxy,
 ) {
-    let scene = Scene::start(&FAMILIES).await;
+    let fixture = Fixture::start(&FAMILIES).await;
     sh("ip addr add 2001:db8::3/64 dev to-client nodad");
     let secondary = address("2001:db8::3", 30_000 + PLAIN);
-    scene.set_node_addresses(&FAMILIES[..1]).await;
+    fixture.set_node_addresses(&FAMILIES[..1]).await;
     let upstream = Proxy::KubeProxy("nftables");
-    let process = scene.launch(upstream, "").await;
-    scene.check_traffic().await;
-    scene.reaches("client", secondary.clone(), "").await;
+    let process = fixture.launch(upstream, "").await;
+    fixture.check_traffic().await;
+    fixture.until_reaches("client", secondary.clone(), "").await;
 
     // kube-proxy serves no health check node port in the IP family that the Node does not list. So use a hand-over without overlap, which
     // does not check that port.
-    let _process = scene.hand_over(process, upstream, ours, false).await;
-    scene.check_traffic().await;
-    scene.check_health(200).await;
-    scene.reaches("client", secondary.clone(), "").await;
+    let _process = fixture.hand_over(process, upstream, ours, false).await;
+    fixture.check_traffic().await;
+    fixture.check_health(200).await;
+    fixture.until_reaches("client", secondary.clone(), "").await;
 
-    scene.set_node_addresses(&FAMILIES).await;
+    fixture.set_node_addresses(&FAMILIES).await;
     until("only the primary address serves node ports", || {
         let target = secondary.clone();
-        inside("client", move || connect(&target)).join().unwrap().is_err()
+        in_namespace("client", move || connect(&target)).join().unwrap().is_err()
     })
     .await;
-    scene.check_traffic().await;
-    scene.check_health(200).await;
+    fixture.check_traffic().await;
+    fixture.check_health(200).await;
 
-    scene.set_node_addresses(&FAMILIES[..1]).await;
-    scene.reaches("client", secondary, "").await;
+    fixture.set_node_addresses(&FAMILIES[..1]).await;
+    fixture.until_reaches("client", secondary, "").await;
 }

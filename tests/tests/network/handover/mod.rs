@@ -13,7 +13,7 @@ use crate::node::{
 };
 
 const PROBES: &str = "127.0.0.1:10300";
-const PODS: &str = "clusterCIDR: 10.244.0.0/16";
+const CLUSTER_CIDR_CONFIG: &str = "clusterCIDR: 10.244.0.0/16";
 
 async fn until_probes(waiting: bool) {
     until_status(&format!("{PROBES}/startupz"), "200").await;
@@ -49,11 +49,11 @@ async fn a_running_kube_proxy_is_found_and_nothing_changes(
     let node = Node::start().await;
     node.configure(fields, "");
     let upstream = if visible {
-        node.kube_proxy_as(&require::variable("KUBE_PROXY_BINARY")).await
+        node.start_kube_proxy_as(&require::variable("KUBE_PROXY_BINARY")).await
     } else {
-        node.kube_proxy().await
+        node.start_kube_proxy().await
     };
-    node.configure(PODS, "udpTimeout: 45s");
+    node.configure(CLUSTER_CIDR_CONFIG, "udpTimeout: 45s");
     let state = || sh("nft -s list ruleset; cat /proc/sys/net/netfilter/nf_conntrack_udp_timeout");
     let before = state();
     let flags = format!("proxy --probe-bind-address={PROBES} --bind-address-hard-fail {flags}");
@@ -77,7 +77,7 @@ async fn a_running_kube_proxy_is_found_and_nothing_changes(
 #[ignore = "needs root, kubectl and network tools"]
 async fn a_waiting_proxy_responds_on_a_health_port_of_its_own() {
     let node = Node::start().await;
-    let _first = node.ours("").await;
+    let _first = node.start_our_proxy("").await;
     let _second = node.spawn(BINARY, "proxy --healthz-bind-address=127.0.0.1:20256");
     for (path, status) in [("readyz", "503"), ("healthz", "503"), ("livez", "200")] {
         until_status(&format!("127.0.0.1:20256/{path}"), status).await;
@@ -90,15 +90,15 @@ async fn a_waiting_proxy_responds_on_a_health_port_of_its_own() {
 #[case::legacy_back_end("legacy", "--backend=iptables --sync-period=1s", false)]
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
-async fn no_table_overrides_a_returning_kube_proxy(
+async fn our_table_is_removed_when_kube_proxy_returns(
     #[case] variant: &str,
     #[case] flags: &str,
     #[case] stop: bool,
 ) {
     let node = Node::start().await;
     node.use_iptables(variant);
-    let mut ours = node.ours(&format!("--probe-bind-address={PROBES} {flags}")).await;
-    let _upstream = node.kube_proxy().await;
+    let mut ours = node.start_our_proxy(&format!("--probe-bind-address={PROBES} {flags}")).await;
+    let _upstream = node.start_kube_proxy().await;
     if stop {
         assert!(ours.terminate().await.unwrap().success());
         assert!(!sh("nft list tables").contains("kube-proxy"));
@@ -116,10 +116,10 @@ async fn no_table_overrides_a_returning_kube_proxy(
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
 async fn the_table_of_a_killed_predecessor_is_removed() {
     let node = Node::start().await;
-    node.ours("").await.terminate().await.unwrap();
+    node.start_our_proxy("").await.terminate().await.unwrap();
     let saved = node.dir.path().join("saved").display().to_string();
     sh(&format!("nft list table ip kube-proxy >{saved}"));
-    let _upstream = node.kube_proxy().await;
+    let _upstream = node.start_kube_proxy().await;
     for flags in ["", "--service-proxy-name=edge --healthz-bind-address= --metrics-bind-address="] {
         sh(&format!("nft -f {saved}"));
         let _ours = node.spawn(BINARY, &format!("proxy {flags}"));
@@ -149,22 +149,22 @@ async fn a_named_proxy_coexists_with_each_main_proxy(#[case] backend: &str) {
     );
     let all_work =
         |addresses: &[&'static str]| addresses.iter().all(|address| from_client(address).is_some());
-    node.configure(PODS, "");
-    let named = node.ours(&flags).await;
+    node.configure(CLUSTER_CIDR_CONFIG, "");
+    let named = node.start_our_proxy(&flags).await;
     for main in ["mode: nftables", "mode: iptables", "", "--backend=iptables"] {
         let process = if main.starts_with("mode") {
             node.configure(main, "");
-            node.kube_proxy().await
+            node.start_kube_proxy().await
         } else {
-            node.ours(main).await
+            node.start_our_proxy(main).await
         };
         assert!(all_work(&[CLUSTER_IP, NODE_PORT]) && all_work(&EDGE), "alongside {main:?}");
         process.terminate().await.unwrap();
     }
     assert!(!named.output().contains("WARN"), "{}", named.output());
-    let _main = node.ours("").await;
+    let _main = node.start_our_proxy("").await;
     named.terminate().await.unwrap();
-    let named = node.ours(&flags).await;
+    let named = node.start_our_proxy(&flags).await;
     assert!(all_work(&[CLUSTER_IP, NODE_PORT]) && all_work(&EDGE));
     named.terminate().await.unwrap();
     sh(&format!("{BINARY} proxy --cleanup {flags}"));

@@ -4,9 +4,9 @@ use std::{sync::mpsc, time::Duration};
 
 use rstest::rstest;
 
-use super::PODS;
+use super::CLUSTER_CIDR_CONFIG;
 use crate::node::{
-    BINARY, CLUSTER_IP, NODE_PORT, Node, SERVING, connect, from_client, inside, sh, until, until_logged,
+    BINARY, CLUSTER_IP, NODE_PORT, Node, SERVING, connect, from_client, in_namespace, sh, until, until_logged,
 };
 
 fn has_early_chains() -> bool {
@@ -20,9 +20,13 @@ fn has_early_chains() -> bool {
 #[case::firewall("iptables", "-j REJECT", true)]
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn an_upgrade_keeps_a_ban_in_force(#[case] tool: &str, #[case] rule: &str, #[case] is_open: bool) {
+async fn an_upgrade_does_not_bypass_a_rule_that_blocks_a_client(
+    #[case] tool: &str,
+    #[case] rule: &str,
+    #[case] is_open: bool,
+) {
     let node = Node::start().await;
-    node.configure(PODS, "");
+    node.configure(CLUSTER_CIDR_CONFIG, "");
     // The kubelet's chain stays in legacy iptables when a node changes to nft.
     sh(&format!(
         "{tool} -N KUBE-KUBELET-CANARY; {tool} -I FORWARD {rule}
@@ -48,7 +52,7 @@ async fn an_upgrade_keeps_a_ban_in_force(#[case] tool: &str, #[case] rule: &str,
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
 async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &str, #[case] new_layout: &str) {
     let node = Node::start().await;
-    node.configure(PODS, "");
+    node.configure(CLUSTER_CIDR_CONFIG, "");
     let release = std::env::var("SCM_OLD_BINARY").ok();
     let old = release
         .as_deref()
@@ -67,7 +71,7 @@ async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &st
     };
     run(old, false).await;
     let (stop, stopped) = mpsc::channel::<()>();
-    let traffic = inside("client", move || {
+    let traffic = in_namespace("client", move || {
         let mut sources = Vec::new();
         while stopped.recv_timeout(Duration::from_millis(5)) == Err(mpsc::RecvTimeoutError::Timeout) {
             sources.extend([CLUSTER_IP, NODE_PORT].map(connect));
@@ -77,8 +81,8 @@ async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &st
     run(new, true).await;
     run(old, false).await;
     run(new, true).await;
-    node.configure(&format!("{PODS}\nmode: nftables"), "");
-    let _upstream = node.kube_proxy().await;
+    node.configure(&format!("{CLUSTER_CIDR_CONFIG}\nmode: nftables"), "");
+    let _upstream = node.start_kube_proxy().await;
     drop(stop);
     let sources = traffic.join().unwrap();
     let failed: Vec<_> =

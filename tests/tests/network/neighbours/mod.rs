@@ -78,14 +78,14 @@ fn every_program_has_the_same_effect(
 fn compare(program: Program, mode: Mode, order: Order) {
     let upstream = in_thread(async move || {
         let site = Site::new(mode).await;
-        let (proxy, _daemons) = site.boot(program.start, order, Site::kube_proxy).await;
+        let (proxy, _daemons) = site.boot(program.start, order, Site::start_kube_proxy).await;
         let outcomes = site.observe_around(program.reload, &proxy).await;
         let (ours, log) = site.take_over(proxy).await;
         (outcomes, site.observe(&ours).await, log)
     });
     let ours = in_thread(async move || {
         let site = Site::new(mode).await;
-        let (proxy, _daemons) = site.boot(program.start, order, Site::ours).await;
+        let (proxy, _daemons) = site.boot(program.start, order, Site::start_our_proxy).await;
         (site.observe_around(program.reload, &proxy).await, proxy.log())
     });
     let (upstream, ours) = (upstream.join(), ours.join());
@@ -95,15 +95,15 @@ fn compare(program: Program, mode: Mode, order: Order) {
     if order == Order::ProxyFirst {
         assert_eq!(expected[&program.effect.0], program.effect.1, "{expected:#?}");
     }
-    let named = program.difference.filter(|(_, warning)| log_before_takeover.contains(warning));
-    let unnamed = |outcomes: &Outcomes| {
+    let reported = program.difference.filter(|(_, warning)| log_before_takeover.contains(warning));
+    let without_reported = |outcomes: &Outcomes| {
         let mut outcomes = outcomes.clone();
-        outcomes.retain(|probe, _| !named.is_some_and(|(probes, _)| probes.contains(probe)));
+        outcomes.retain(|probe, _| !reported.is_some_and(|(probes, _)| probes.contains(probe)));
         outcomes
     };
-    assert_eq!(unnamed(&booted), unnamed(&expected), "after a boot");
-    assert_eq!(unnamed(&reloaded), unnamed(&expected_after_reload), "after a reload");
-    assert_eq!(unnamed(&taken_over), unnamed(&expected_after_reload), "after a takeover");
+    assert_eq!(without_reported(&booted), without_reported(&expected), "after a boot");
+    assert_eq!(without_reported(&reloaded), without_reported(&expected_after_reload), "after a reload");
+    assert_eq!(without_reported(&taken_over), without_reported(&expected_after_reload), "after a takeover");
 
     for log in [log_before_takeover, log_after_boot] {
         assert_no_needless_warning(&log, program, mode);

@@ -6,7 +6,7 @@ use service_tests::{require, servers::process::Process};
 use tokio::process::Command;
 
 use crate::node::{
-    BINARY, CLUSTER_IP, NETWORK, NODE_PORT, Node, OBJECTS, SERVING, exchange, get, inside, sh, until,
+    BINARY, CLUSTER_IP, NETWORK, NODE_PORT, Node, OBJECTS, SERVING, exchange, get, in_namespace, sh, until,
     until_logged, until_status,
 };
 
@@ -99,12 +99,12 @@ impl Site {
         Self { node, mode }
     }
 
-    pub(super) async fn kube_proxy(&self) -> Proxy {
-        Proxy::Upstream(self.node.kube_proxy().await)
+    pub(super) async fn start_kube_proxy(&self) -> Proxy {
+        Proxy::Upstream(self.node.start_kube_proxy().await)
     }
 
-    pub(super) async fn ours(&self) -> Proxy {
-        Proxy::Ours(self.node.ours(FLAGS).await)
+    pub(super) async fn start_our_proxy(&self) -> Proxy {
+        Proxy::Ours(self.node.start_our_proxy(FLAGS).await)
     }
 
     /// Starts the proxy and the program in the given order. Returns the proxy, and the process that keeps the program's daemons running.
@@ -144,7 +144,7 @@ impl Site {
         self.until_settled(proxy).await;
         let attempts = PROBES.map(|(probe, host, address)| {
             let request = if probe == Probe::HealthCheck { "GET / HTTP/1.0\r\n\r\n" } else { "" };
-            inside(host, move || {
+            in_namespace(host, move || {
                 let response = exchange(address, request, 1).unwrap_or_else(|_| BLOCKED.to_owned());
                 (probe, response.lines().next().unwrap().to_owned())
             })
@@ -200,7 +200,7 @@ fn last_resync() -> String {
 }
 
 fn serve(name: &'static str, host: &str, port: u16) {
-    let listener = inside(host, move || TcpListener::bind(("0.0.0.0", port)).unwrap()).join().unwrap();
+    let listener = in_namespace(host, move || TcpListener::bind(("0.0.0.0", port)).unwrap()).join().unwrap();
     thread::spawn(move || {
         while let Ok((mut stream, peer)) = listener.accept() {
             let _ = write!(stream, "{name} sees {}", peer.ip());

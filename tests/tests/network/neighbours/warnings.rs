@@ -5,17 +5,17 @@ use service_tests::cli::user::has;
 
 use crate::node::{BINARY, NODE_PORT, Node, WAITING, from_client, sh, until, until_logged, until_status};
 
-const PODS: &str = "clusterCIDR: 10.244.0.0/16";
+const CLUSTER_CIDR_CONFIG: &str = "clusterCIDR: 10.244.0.0/16";
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn changes_after_the_start_are_reported() {
     let node = Node::start().await;
-    node.configure(PODS, "");
+    node.configure(CLUSTER_CIDR_CONFIG, "");
     sh(
         "iptables -N zone; iptables -A zone -j REJECT; iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -j zone",
     );
-    let mut ours = node.ours("--sync-period=1s").await;
+    let mut ours = node.start_our_proxy("--sync-period=1s").await;
     assert!(!ours.output().contains("WARN"), "{}", ours.output());
     let spec =
         r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30078}}"#;
@@ -34,8 +34,8 @@ async fn changes_after_the_start_are_reported() {
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
 async fn unsupported_setups_are_reported_while_kube_proxy_serves() {
     let node = Node::start().await;
-    node.configure(PODS, "");
-    let _upstream = node.kube_proxy().await;
+    node.configure(CLUSTER_CIDR_CONFIG, "");
+    let _upstream = node.start_kube_proxy().await;
     let remedy = "iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT";
     sh("iptables -P FORWARD DROP
         iptables -t nat -N CNI-DN-1; iptables -t nat -A CNI-DN-1 -j KUBE-MARK-MASQ; iptables-legacy -N own");
@@ -54,25 +54,25 @@ async fn unsupported_setups_are_reported_while_kube_proxy_serves() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
-async fn a_nat_chain_before_services_is_named_unless_it_is_harmless() {
+async fn a_nat_chain_before_kube_services_is_reported_unless_it_is_harmless() {
     let node = Node::start().await;
-    node.configure(PODS, "");
-    let _upstream = node.kube_proxy().await;
+    node.configure(CLUSTER_CIDR_CONFIG, "");
+    let _upstream = node.start_kube_proxy().await;
     sh("iptables -t nat -N plugin; iptables -t nat -N inner
         iptables -t nat -A plugin -j inner; iptables -t nat -I PREROUTING -j plugin");
-    for (target, is_named) in
+    for (target, is_reported) in
         [("RETURN", false), ("ACCEPT", true), ("REDIRECT", true), ("MARK --or-mark 0x4000", true)]
     {
         sh(&format!("iptables -t nat -F inner; iptables -t nat -A inner -s 192.0.2.2 -j {target}"));
         let (status, log) = node.spawn(BINARY, "proxy --preflight").ended().await.unwrap();
         assert!(status.success(), "{log}");
-        assert_eq!(log.contains("the target plugin before KUBE-SERVICES"), is_named, "{target}: {log}");
+        assert_eq!(log.contains("the target plugin before KUBE-SERVICES"), is_reported, "{target}: {log}");
     }
 }
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn an_nftables_firewall_that_ipvs_bypasses_is_named() {
+async fn an_nftables_firewall_that_ipvs_bypasses_is_reported() {
     let node = Node::start().await;
     sh("ip link add kube-ipvs0 type veth; nft add table inet own");
     let chains = [
@@ -91,7 +91,7 @@ async fn an_nftables_firewall_that_ipvs_bypasses_is_named() {
     }
     let (_, log) = node.spawn(BINARY, "proxy --preflight").ended().await.unwrap();
     has(&log, &["a takeover opens the node ports"]);
-    for (name, _, is_named) in chains {
-        assert_eq!(log.contains(&format!("inet own {name}")), is_named, "{name}: {log}");
+    for (name, _, is_reported) in chains {
+        assert_eq!(log.contains(&format!("inet own {name}")), is_reported, "{name}: {log}");
     }
 }

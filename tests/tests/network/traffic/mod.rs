@@ -26,7 +26,7 @@ async fn prepare() -> std::path::PathBuf {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, nft, conntrack, curl and xxd"]
-async fn a_whole_session() {
+async fn the_course_session_matches_its_transcript_with_our_proxy() {
     let program = prepare().await;
     session(Terminal::start(program, &[]).await).await;
 }
@@ -43,20 +43,20 @@ async fn the_same_session_on_kube_proxy() {
 async fn session(terminal: Terminal) {
     rules::a_service_and_the_proxys_configuration(&terminal).await;
     if terminal.built_in_proxy {
-        rules::the_table_of_a_node(&terminal).await;
+        rules::check_nftables_table(&terminal).await;
     }
     rules::the_map_follows_the_pods(&terminal).await;
-    packets::a_client_is_spread_over_the_pods(&terminal).await;
+    packets::requests_are_spread_over_the_pods(&terminal).await;
     rules::unready_and_terminating_pods(&terminal).await;
-    rules::a_pod_on_the_first_node(&terminal).await;
+    rules::ensure_pod_on_first_node(&terminal).await;
     packets::connections_are_tracked(&terminal).await;
     packets::rejections(&terminal).await;
     packets::node_ports_and_their_policies(&terminal).await;
     rules::health_checks(&terminal).await;
     packets::affinity_and_local_pods(&terminal).await;
     rules::nearby_pods(&terminal).await;
-    packets::names(&terminal).await;
-    rules::addresses_as_objects(&terminal).await;
+    packets::dns_names(&terminal).await;
+    rules::list_ip_addresses(&terminal).await;
     packets::forwarded_and_proxied(&terminal).await;
     terminal.laptop.person.server.stop().await.unwrap();
 }

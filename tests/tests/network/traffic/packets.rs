@@ -14,7 +14,7 @@ const HELLO: &str = "hello from hello-{id}-{id}\n";
 const FAILED: &str = "command terminated with exit code 1\n";
 
 async fn cluster_ip(terminal: &Terminal, name: &str) -> String {
-    terminal.value(&format!("kubectl -n demo get svc {name} -o jsonpath='{{.spec.clusterIP}}'")).await
+    terminal.stdout_of(&format!("kubectl -n demo get svc {name} -o jsonpath='{{.spec.clusterIP}}'")).await
 }
 
 /// Repeats a command until it prints `requested` responses that all come from the same pod, and returns that pod's name.
@@ -22,8 +22,8 @@ async fn same_pod(terminal: &Terminal, line: &str, requested: usize) -> String {
     let printed = terminal
         .until(Laptop, line, |text| {
             let first = text.lines().next().unwrap_or_default().to_owned();
-            let whole = text.lines().count() == requested && first.starts_with("hello from hello-");
-            if whole && text.lines().all(|line| line == first) {
+            let is_complete = text.lines().count() == requested && first.starts_with("hello from hello-");
+            if is_complete && text.lines().all(|line| line == first) {
                 Ok(())
             } else {
                 Err(Mismatch::Missing(first))
@@ -33,7 +33,7 @@ async fn same_pod(terminal: &Terminal, line: &str, requested: usize) -> String {
     printed.lines().next().unwrap_or_default().trim_start_matches("hello from ").to_owned()
 }
 
-pub(crate) async fn a_client_is_spread_over_the_pods(terminal: &Terminal) {
+pub(crate) async fn requests_are_spread_over_the_pods(terminal: &Terminal) {
     terminal
         .shows(
             Laptop,
@@ -52,20 +52,20 @@ client   1/1     Running   0          {age}   {ip}   k8s-node-1   <none>        
 ",
         )
         .await;
-    let eight =
+    let eight_requests =
         "kubectl -n demo exec client -- sh -c 'for i in 1 2 3 4 5 6 7 8; do wget -qO- http://hello/; done'";
-    terminal.eventually_shows(Laptop, eight, &HELLO.repeat(8)).await;
+    terminal.eventually_shows(Laptop, eight_requests, &HELLO.repeat(8)).await;
     // The choice of pod is random, so each of the three pods responds eventually.
     let mut seen = std::collections::BTreeSet::new();
     while seen.len() < 3 {
-        seen.extend(terminal.value(eight).await.lines().map(str::to_owned));
+        seen.extend(terminal.stdout_of(eight_requests).await.lines().map(str::to_owned));
     }
     assert_eq!(seen.len(), 3, "{seen:?}");
 }
 
 pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
     let debugger = terminal
-        .value(
+        .stdout_of(
             "kubectl debug node/k8s-node-1 -n demo --profile=sysadmin --image=nicolaka/netshoot:v0.16 -- sleep 3600 | \
              sed -n 's/^Creating debugging pod \\(.*\\) with container debugger on node k8s-node-1.$/\\1/p'",
         )
@@ -73,7 +73,7 @@ pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
     assert!(debugger.starts_with("node-debugger-k8s-node-1-"), "{debugger}");
     let (hello, client) = (
         cluster_ip(terminal, "hello").await,
-        terminal.value("kubectl -n demo get pod client -o jsonpath='{.status.podIP}'").await,
+        terminal.stdout_of("kubectl -n demo get pod client -o jsonpath='{.status.podIP}'").await,
     );
     terminal.shows(Node(1), &format!("curl -s http://{hello}/"), HELLO).await;
     terminal.shows(Laptop, "kubectl -n demo exec client -- wget -qO- http://hello/", HELLO).await;
@@ -87,7 +87,7 @@ pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
             &[&format!("src={client} dst={hello} sport="), &format!("src=192.168.10.20 dst={hello} sport=")],
         )
         .await;
-    let shown = terminal.value(&entries).await;
+    let shown = terminal.stdout_of(&entries).await;
     let entry = |from: &str| {
         let line = shown.lines().find(|line| line.contains(&format!(" src={from} dst={hello} ")));
         let line = line.unwrap_or_else(|| panic!("no {from} in\n{shown}"));
@@ -96,12 +96,12 @@ pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
         };
         (all("src="), all("dst="), all("sport="), all("dport="))
     };
-    let (_, back_to, from, destination_ports) = entry(&client);
-    assert_eq!((&back_to[1], &destination_ports[1], &from[1]), (&client, &from[0], &"8080".to_owned()));
-    let (_, back_to, from, destination_ports) = entry("192.168.10.20");
-    assert_eq!(back_to[1], "192.168.10.20");
+    let (_, destinations, from, destination_ports) = entry(&client);
+    assert_eq!((&destinations[1], &destination_ports[1], &from[1]), (&client, &from[0], &"8080".to_owned()));
+    let (_, destinations, from, destination_ports) = entry("192.168.10.20");
+    assert_eq!(destinations[1], "192.168.10.20");
     assert_ne!(destination_ports[1], from[0], "masqueraded with another port");
-    terminal.value(&format!("kubectl -n demo delete pod {debugger} --wait=false")).await;
+    terminal.stdout_of(&format!("kubectl -n demo delete pod {debugger} --wait=false")).await;
 }
 
 pub(crate) async fn rejections(terminal: &Terminal) {
@@ -115,30 +115,30 @@ pub(crate) async fn rejections(terminal: &Terminal) {
     let wget = "kubectl -n demo exec client -- wget -qO- -T 3";
     terminal.fails(Laptop, &format!("{wget} http://legacy-api/"), &denied(&legacy)).await;
     terminal.fails(Laptop, &format!("{wget} http://{hello}:8080/"), &denied(&hello)).await;
-    let late = format!("wget: download timed out\n{FAILED}");
-    terminal.fails(Laptop, &format!("{wget} http://10.100.0.99/"), &late).await;
+    let timed_out = format!("wget: download timed out\n{FAILED}");
+    terminal.fails(Laptop, &format!("{wget} http://10.100.0.99/"), &timed_out).await;
     let bad = LEGACY_SLICE.replace("legacy-api-1", "legacy-bad").replace("192.168.10.40", "0.0.0.0");
     let printed = terminal.execute(Laptop, "kubectl apply -f -", &bad).await;
-    let why = "The EndpointSlice \"legacy-bad\" is invalid: endpoints[0].addresses[0]: Invalid value: \"0.0.0.0\": may not be unspecified (0.0.0.0)";
-    assert_eq!(printed.err.trim(), why);
+    let expected_error = "The EndpointSlice \"legacy-bad\" is invalid: endpoints[0].addresses[0]: Invalid value: \"0.0.0.0\": may not be unspecified (0.0.0.0)";
+    assert_eq!(printed.err.trim(), expected_error);
 }
 
 pub(crate) async fn node_ports_and_their_policies(terminal: &Terminal) {
-    let six = "for i in 1 2 3 4 5 6; do curl -s -m 5 http://192.168.10.21:30080/; done";
-    terminal.eventually_shows(Laptop, six, &HELLO.repeat(6)).await;
+    let six_requests = "for i in 1 2 3 4 5 6; do curl -s -m 5 http://192.168.10.21:30080/; done";
+    terminal.eventually_shows(Laptop, six_requests, &HELLO.repeat(6)).await;
     // The node port also works on a node without pods, but not on the loopback address.
     terminal.shows(Laptop, "curl -s -m 5 http://192.168.10.22:30080/", HELLO).await;
     terminal.shows(Node(1), "curl -s -m 3 http://127.0.0.1:30080/; echo \"rc=$?\"", "rc=7").await;
     let logs = "kubectl -n demo logs -l app.kubernetes.io/name=hello --since=1m";
     terminal.eventually_contains(Laptop, logs, &[" 192.168.10.21:", " GET /"]).await;
-    let seen = terminal.value(logs).await;
+    let seen = terminal.stdout_of(logs).await;
     assert!(!seen.contains(" 192.168.10.50:"), "the laptop's address is seen already:\n{seen}");
 
     let local = "kubectl -n demo patch svc hello-np -p '{\"spec\":{\"externalTrafficPolicy\":\"Local\"}}'";
     terminal.shows(Laptop, local, "service/hello-np patched").await;
     let chain = "local-BJ5L76QF-demo/hello-np/tcp/http";
-    let own = pods_on(terminal, 1).await;
-    until_balanced(terminal, 1, chain, own).await;
+    let local_pods = pods_on(terminal, 1).await;
+    until_balanced(terminal, 1, chain, local_pods).await;
     if terminal.built_in_proxy {
         terminal
             .eventually_shows(
@@ -161,13 +161,13 @@ table ip kube-proxy {
     terminal
         .eventually_contains(Node(3), "nft list map ip kube-proxy no-endpoint-nodeports", &[dropped])
         .await;
-    let three = "for i in 1 2 3; do curl -s -m 5 http://192.168.10.20:30080/; done";
-    terminal.shows(Laptop, three, &HELLO.repeat(3)).await;
+    let three_requests = "for i in 1 2 3; do curl -s -m 5 http://192.168.10.20:30080/; done";
+    terminal.shows(Laptop, three_requests, &HELLO.repeat(3)).await;
     terminal.shows(Laptop, "curl -s -m 3 http://192.168.10.22:30080/; echo \"rc=$?\"", "rc=28").await;
     let pods = "kubectl -n demo get pods -l app.kubernetes.io/name=hello --field-selector spec.nodeName=k8s-node-1 -o name";
     let mut seen = String::new();
-    for pod in terminal.value(pods).await.lines() {
-        seen += &terminal.value(&format!("kubectl -n demo logs {pod} --since=20s")).await;
+    for pod in terminal.stdout_of(pods).await.lines() {
+        seen += &terminal.stdout_of(&format!("kubectl -n demo logs {pod} --since=20s")).await;
     }
     assert!(seen.contains(" 192.168.10.50:"), "the laptop's address is not seen:\n{seen}");
 }
@@ -181,22 +181,28 @@ pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
     }
     let timeout = "kubectl -n demo get svc hello-sticky -o jsonpath='{.spec.sessionAffinityConfig}{\"\\n\"}'";
     terminal.shows(Laptop, timeout, "{\"clientIP\":{\"timeoutSeconds\":10800}}").await;
-    let six = |name: &str| {
+    let six_requests = |name: &str| {
         format!(
             "kubectl -n demo exec client -- sh -c 'for i in 1 2 3 4 5 6; do wget -qO- http://{name}/; done'"
         )
     };
     let (sticky, local) =
         (cluster_ip(terminal, "hello-sticky").await, cluster_ip(terminal, "hello-local").await);
-    let goes = format!("{local} . tcp . 80 : goto local-4H2GLPZP-demo/hello-local/tcp/http");
-    let sticks = format!("{sticky} . tcp . 80 : goto service-4MXLGZVK-demo/hello-sticky/tcp/http");
-    terminal.eventually_contains(Node(1), "nft list map ip kube-proxy service-ips", &[&goes, &sticks]).await;
-    let pod = same_pod(terminal, &six("hello-sticky"), 6).await;
-    assert_eq!(same_pod(terminal, &six("hello-sticky"), 6).await, pod);
+    let local_entry = format!("{local} . tcp . 80 : goto local-4H2GLPZP-demo/hello-local/tcp/http");
+    let sticky_entry = format!("{sticky} . tcp . 80 : goto service-4MXLGZVK-demo/hello-sticky/tcp/http");
+    terminal
+        .eventually_contains(
+            Node(1),
+            "nft list map ip kube-proxy service-ips",
+            &[&local_entry, &sticky_entry],
+        )
+        .await;
+    let pod = same_pod(terminal, &six_requests("hello-sticky"), 6).await;
+    assert_eq!(same_pod(terminal, &six_requests("hello-sticky"), 6).await, pod);
     // The node remembers the client for three hours.
-    let client = terminal.value("kubectl -n demo get pod client -o jsonpath='{.status.podIP}'").await;
+    let client = terminal.stdout_of("kubectl -n demo get pod client -o jsonpath='{.status.podIP}'").await;
     let address =
-        terminal.value(&format!("kubectl -n demo get pod {pod} -o jsonpath='{{.status.podIP}}'")).await;
+        terminal.stdout_of(&format!("kubectl -n demo get pod {pod} -o jsonpath='{{.status.podIP}}'")).await;
     let table = terminal
         .eventually_contains(
             Node(1),
@@ -205,18 +211,18 @@ pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
         )
         .await;
     let set = format!("demo/hello-sticky/tcp/http__{address}/8080 {{");
-    let of_pod =
-        table.split("\tset ").find(|set_of| set_of.lines().next().is_some_and(|line| line.ends_with(&set)));
-    let of_pod = of_pod.unwrap_or_else(|| panic!("no set of {address} in\n{table}"));
-    assert!(of_pod.contains("timeout 3h") && of_pod.contains(&client), "{of_pod}");
+    let affinity_set =
+        table.split("\tset ").find(|listing| listing.lines().next().is_some_and(|line| line.ends_with(&set)));
+    let affinity_set = affinity_set.unwrap_or_else(|| panic!("no set of {address} in\n{table}"));
+    assert!(affinity_set.contains("timeout 3h") && affinity_set.contains(&client), "{affinity_set}");
 
-    let own = "kubectl -n demo get pods -l app.kubernetes.io/name=hello --field-selector spec.nodeName=k8s-node-1 -o \
+    let local_pods = "kubectl -n demo get pods -l app.kubernetes.io/name=hello --field-selector spec.nodeName=k8s-node-1 -o \
         jsonpath='{.items[*].metadata.name}'";
-    let own = terminal.value(own).await;
-    let responses = terminal.value(&six("hello-local")).await;
+    let local_pods = terminal.stdout_of(local_pods).await;
+    let responses = terminal.stdout_of(&six_requests("hello-local")).await;
     for line in responses.lines() {
         let pod = line.trim_start_matches("hello from ");
-        assert!(own.split(' ').any(|name| name == pod), "{pod} is not of this node: {own}");
+        assert!(local_pods.split(' ').any(|name| name == pod), "{pod} is not of this node: {local_pods}");
     }
     assert_eq!(responses.lines().count(), 6);
     let dropped = format!("{local} . tcp . 80 comment \"demo/hello-local:http\" : drop");
@@ -226,7 +232,7 @@ pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
     terminal.shows(Node(3), &format!("curl -s -m 3 http://{local}/; echo \"rc=$?\""), "rc=28").await;
 }
 
-pub(crate) async fn names(terminal: &Terminal) {
+pub(crate) async fn dns_names(terminal: &Terminal) {
     let headless = service("hello-headless", "clusterIP: None");
     terminal.shows_with(Laptop, "kubectl apply -f -", &headless, "service/hello-headless created").await;
     terminal.shows_with(Laptop, "kubectl apply -f -", EXTERNAL_NAME, "service/registry created").await;
@@ -241,16 +247,17 @@ registry         ExternalName   <none>       ghcr.io       <none>    {age}
 ",
         )
         .await;
-    let of = |name: &str| format!("kubectl -n demo exec client -- nslookup {name}.demo.svc.cluster.local");
+    let nslookup =
+        |name: &str| format!("kubectl -n demo exec client -- nslookup {name}.demo.svc.cluster.local");
     let found = terminal
-        .until(Laptop, &of("hello-headless"), |text| match text.matches("Address: 10.244.").count() {
+        .until(Laptop, &nslookup("hello-headless"), |text| match text.matches("Address: 10.244.").count() {
             3 => Ok(()),
             _ => Err(Mismatch::Missing("three addresses".to_owned())),
         })
         .await;
     assert!(found.contains("10.96.0.10"), "{found}");
     let alias = "registry.demo.svc.cluster.local\tcanonical name = ghcr.io";
-    terminal.eventually_contains(Laptop, &of("registry"), &[alias]).await;
+    terminal.eventually_contains(Laptop, &nslookup("registry"), &[alias]).await;
     let table = terminal.execute(Node(1), "nft list table ip kube-proxy", "").await.out;
     assert!(!table.contains("hello-headless"), "{table}");
 }
@@ -259,7 +266,7 @@ registry         ExternalName   <none>       ghcr.io       <none>    {age}
 pub(crate) async fn forwarded_and_proxied(terminal: &Terminal) {
     let pod =
         "kubectl -n demo get pods -l app.kubernetes.io/name=hello -o jsonpath='{.items[0].metadata.name}'";
-    let pod = terminal.value(pod).await;
+    let pod = terminal.stdout_of(pod).await;
     let forward = |what: &str, port: u16| {
         format!(
             ": > $TMPDIR/forward; kubectl -n demo port-forward {what} :{port} > $TMPDIR/forward & \

@@ -15,7 +15,7 @@ const READY: &str = "{ip} ready=true serving=true terminating=false\n";
 const CHAIN: &str = "service-VSI2YVQZ-demo/hello/tcp/http";
 
 /// The expected listing of a chain whose only rule balances over this many endpoints.
-fn balanced(chain: &str, endpoints: usize) -> String {
+fn expected_chain(chain: &str, endpoints: usize) -> String {
     let map: Vec<String> = (0..endpoints).map(|number| format!("{number} : {{ip}} . 8080")).collect();
     format!(
         "
@@ -32,7 +32,7 @@ table ip kube-proxy {{
 pub(crate) async fn until_balanced(terminal: &Terminal, node: u8, chain: &str, endpoints: usize) {
     let list = format!("nft list chain ip kube-proxy '{chain}'");
     if terminal.built_in_proxy {
-        terminal.eventually_shows(Node(node), &list, &balanced(chain, endpoints)).await;
+        terminal.eventually_shows(Node(node), &list, &expected_chain(chain, endpoints)).await;
     } else {
         terminal.eventually_contains(Node(node), &list, &[&format!("numgen random mod {endpoints} ")]).await;
     }
@@ -43,7 +43,7 @@ pub(crate) async fn pods_on(terminal: &Terminal, node: u8) -> usize {
     let line = format!(
         "kubectl -n demo get pods -l app.kubernetes.io/name=hello --field-selector spec.nodeName=k8s-node-{node} -o name"
     );
-    terminal.value(&line).await.lines().count()
+    terminal.stdout_of(&line).await.lines().count()
 }
 
 pub(crate) async fn a_service_and_the_proxys_configuration(terminal: &Terminal) {
@@ -83,13 +83,14 @@ nodePortAddresses: null
         .await;
 }
 
-pub(crate) async fn the_table_of_a_node(terminal: &Terminal) {
+pub(crate) async fn check_nftables_table(terminal: &Terminal) {
     terminal
         .eventually_shows(Node(1), "nft list tables | grep -E 'table (ip|arp) '", "table ip kube-proxy")
         .await;
     until_balanced(terminal, 1, CHAIN, 3).await;
     let address = |name: &str| format!("kubectl -n demo get svc {name} -o jsonpath='{{.spec.clusterIP}}'");
-    let (hello, np) = (terminal.value(&address("hello")).await, terminal.value(&address("hello-np")).await);
+    let (hello, np) =
+        (terminal.stdout_of(&address("hello")).await, terminal.stdout_of(&address("hello-np")).await);
     let table = terminal
         .eventually_contains(
             Node(1),
@@ -172,8 +173,8 @@ pub(crate) async fn unready_and_terminating_pods(terminal: &Terminal) {
         \"path\":\"/spec/template/spec/containers/0/readinessProbe\",\
         \"value\":{\"httpGet\":{\"path\":\"/nope\",\"port\":\"http\"},\"periodSeconds\":5}}]'";
     terminal.shows(Laptop, patch, "deployment.apps/hello patched").await;
-    let one_is_not = READY.repeat(3) + "{ip} ready=false serving=false terminating=false";
-    terminal.eventually_shows_unordered(Laptop, CONDITIONS, &one_is_not).await;
+    let with_unready_pod = READY.repeat(3) + "{ip} ready=false serving=false terminating=false";
+    terminal.eventually_shows_unordered(Laptop, CONDITIONS, &with_unready_pod).await;
     terminal
         .eventually_contains(
             Laptop,
@@ -182,32 +183,33 @@ pub(crate) async fn unready_and_terminating_pods(terminal: &Terminal) {
         )
         .await;
     until_balanced(terminal, 1, CHAIN, 3).await;
-    terminal.value("kubectl -n demo rollout undo deployment hello").await;
+    terminal.stdout_of("kubectl -n demo rollout undo deployment hello").await;
     terminal.eventually_shows(Laptop, CONDITIONS, &READY.repeat(3)).await;
     let pod = terminal
-        .value("kubectl -n demo get pods -l app.kubernetes.io/name=hello -o jsonpath='{.items[0].metadata.name}'")
+        .stdout_of("kubectl -n demo get pods -l app.kubernetes.io/name=hello -o jsonpath='{.items[0].metadata.name}'")
         .await;
-    let slowly = format!("kubectl -n demo annotate pod {pod} lab.service-controller-manager.io/ends-after");
-    terminal.value(&format!("{slowly}=10m")).await;
+    let annotate_exit_delay =
+        format!("kubectl -n demo annotate pod {pod} lab.service-controller-manager.io/ends-after");
+    terminal.stdout_of(&format!("{annotate_exit_delay}=10m")).await;
     let gone = format!("pod \"{pod}\" deleted{{from}}");
     terminal.shows(Laptop, &format!("kubectl -n demo delete pod {pod} --wait=false"), &gone).await;
     let terminating = READY.repeat(3) + "{ip} ready=false serving=true terminating=true";
     terminal.eventually_shows_unordered(Laptop, CONDITIONS, &terminating).await;
     until_balanced(terminal, 1, CHAIN, 3).await;
-    terminal.value(&format!("{slowly}=0s --overwrite")).await;
+    terminal.stdout_of(&format!("{annotate_exit_delay}=0s --overwrite")).await;
     terminal.eventually_shows(Laptop, CONDITIONS, &READY.repeat(3)).await;
 }
 
 /// Ensures that the first node has at least one of the pods, as in the course.
-pub(crate) async fn a_pod_on_the_first_node(terminal: &Terminal) {
+pub(crate) async fn ensure_pod_on_first_node(terminal: &Terminal) {
     if pods_on(terminal, 1).await > 0 {
         return;
     }
-    terminal.value("kubectl cordon k8s-node-2").await;
+    terminal.stdout_of("kubectl cordon k8s-node-2").await;
     let pod = "kubectl -n demo get pods -l app.kubernetes.io/name=hello -o name | head -n 1";
-    terminal.value(&format!("kubectl -n demo delete $({pod})")).await;
+    terminal.stdout_of(&format!("kubectl -n demo delete $({pod})")).await;
     terminal.eventually_shows(Laptop, CONDITIONS, &READY.repeat(3)).await;
-    terminal.value("kubectl uncordon k8s-node-2").await;
+    terminal.stdout_of("kubectl uncordon k8s-node-2").await;
     assert!(pods_on(terminal, 1).await > 0);
 }
 
@@ -215,7 +217,7 @@ pub(crate) async fn health_checks(terminal: &Terminal) {
     let local = "kubectl -n demo patch svc hello-lb -p '{\"spec\":{\"externalTrafficPolicy\":\"Local\"}}'";
     terminal.shows(Laptop, local, "service/hello-lb patched").await;
     let port = "kubectl -n demo get svc hello-lb -o jsonpath='{.spec.healthCheckNodePort}{\"\\n\"}'";
-    let port = terminal.value(port).await;
+    let port = terminal.stdout_of(port).await;
     for (node, pods) in [(2, pods_on(terminal, 2).await), (3, 0)] {
         let status = if pods > 0 { "200 OK" } else { "503 Service Unavailable" };
         let response = terminal
@@ -252,15 +254,15 @@ pub(crate) async fn nearby_pods(terminal: &Terminal) {
         )
         .await;
     // A node with pods uses only its own pods, and a node without pods uses all of the Service's pods.
-    let (own, chain) = (pods_on(terminal, 1).await, "service-AKGLRN4Y-demo/hello-near/tcp/http");
-    for (node, endpoints) in [(1, own), (3, 3)] {
+    let (local_pods, chain) = (pods_on(terminal, 1).await, "service-AKGLRN4Y-demo/hello-near/tcp/http");
+    for (node, endpoints) in [(1, local_pods), (3, 3)] {
         until_balanced(terminal, node, chain, endpoints).await;
     }
     let gone = "service \"hello-near\" deleted{from}";
     terminal.shows(Laptop, "kubectl -n demo delete svc hello-near", gone).await;
 }
 
-pub(crate) async fn addresses_as_objects(terminal: &Terminal) {
+pub(crate) async fn list_ip_addresses(terminal: &Terminal) {
     terminal
         .shows(
             Laptop,
@@ -271,7 +273,7 @@ kubernetes   10.96.0.0/12   {age}
 ",
         )
         .await;
-    let addresses = terminal.value("kubectl get ipaddresses").await;
+    let addresses = terminal.stdout_of("kubectl get ipaddresses").await;
     let mut owners: Vec<&str> =
         addresses.lines().skip(1).filter_map(|line| line.split_whitespace().nth(1)).collect();
     owners.sort_unstable();

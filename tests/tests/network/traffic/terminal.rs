@@ -14,7 +14,7 @@ use service_tests::cli::user::Person;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long pods, controllers and proxies may take to react to a command.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The output and the exit status of a command.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ impl Terminal {
     }
 
     /// Runs a command on the laptop that must succeed, and returns its standard output without trailing whitespace.
-    pub(crate) async fn value(&self, line: &str) -> String {
+    pub(crate) async fn stdout_of(&self, line: &str) -> String {
         let printed = self.execute(At::Laptop, line, "").await;
         assert_eq!(printed.code, Some(0), "$ {line}\n{}", printed.all());
         printed.out.trim_end().to_owned()
@@ -157,7 +157,7 @@ impl Terminal {
         line: &str,
         check: impl Fn(&str) -> Result<(), Mismatch>,
     ) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let text = self.execute(at, line, "").await.all();
             let Err(mismatch) = check(&text) else { return text };

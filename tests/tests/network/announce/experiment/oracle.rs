@@ -61,7 +61,7 @@ impl Path<'_> {
 #[case(Event::PowerLoss(2), &[2, 3], None)]
 #[case(Event::Crash(2), &[2, 3], Some(Cause::ForwarderCrashed))]
 #[case(Event::PowerLoss(1), &[2], Some(Cause::ConntrackEntryLost))]
-fn only_a_loss_on_its_path_may_reset_a_connection(
+fn a_connection_may_be_reset_only_by_a_failure_on_its_path(
     #[case] event: Event,
     #[case] holders: &[Node],
     #[case] expected: Option<Cause>,

@@ -27,11 +27,13 @@ impl Report {
                 let event = &script.events[*step];
                 self.count(event, observation, has_forwarding);
                 if let Some(fault) = fault(script, observation, has_forwarding) {
-                    let twin =
-                        other.observations.iter().rfind(|twin| twin.label == *label && twin.step <= *step);
-                    let twin = twin.unwrap().outcome;
+                    let counterpart = other
+                        .observations
+                        .iter()
+                        .rfind(|counterpart| counterpart.label == *label && counterpart.step <= *step);
+                    let counterpart = counterpart.unwrap().outcome;
                     println!(
-                        "{name}: {fault} after event {step}, {event:?}; holders {holders:?}; other trial: {twin:?}; {label:?}"
+                        "{name}: {fault} after event {step}, {event:?}; holders {holders:?}; other trial: {counterpart:?}; {label:?}"
                     );
                     has_fault = true;
                 }

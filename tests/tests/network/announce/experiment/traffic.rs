@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::node::inside;
+use crate::node::in_namespace;
 
 pub(super) const POD_PORT: u16 = 8080;
 /// A request is one byte. The response is as many bytes long as the value of that byte multiplied by this unit.
@@ -34,7 +34,8 @@ pub(super) struct Listener(TcpListener);
 
 impl Listener {
     pub(super) fn start(host: &str, address: IpAddr) -> Self {
-        let listener = inside(host, move || TcpListener::bind((address, POD_PORT)).unwrap()).join().unwrap();
+        let listener =
+            in_namespace(host, move || TcpListener::bind((address, POD_PORT)).unwrap()).join().unwrap();
         let handle = Self(listener.try_clone().unwrap());
         thread::spawn(move || {
             let mut streams = Vec::new();
@@ -86,7 +87,7 @@ impl Connection {
     /// an address moves.
     pub(super) async fn open(host: &str, target: SocketAddr, is_busy: bool) -> Option<Self> {
         let (opened, connection) = oneshot::channel();
-        inside(host, move || -> io::Result<()> {
+        in_namespace(host, move || -> io::Result<()> {
             let stream = TcpStream::connect_timeout(&target, TIMEOUT)?;
             stream.set_read_timeout(Some(TIMEOUT))?;
             let mut line = String::new();

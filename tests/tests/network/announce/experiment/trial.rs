@@ -14,8 +14,8 @@ use crate::announce::lan::socket;
 use crate::node::sh;
 
 /// A connection counts as hanging if it gets neither a response nor a reset within this time after new connections start to work.
-const PATIENCE: Duration = Duration::from_secs(30);
-const RETRY: Duration = Duration::from_millis(200);
+const HANG_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Identifies a connection in both trials of a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub(super) struct Trial {
     pub(super) log: String,
 }
 
-struct Subject {
+struct TrackedConnection {
     label: Label,
     connection: Connection,
     origin: Node,
@@ -61,7 +61,7 @@ struct Subject {
 #[tokio::main(flavor = "current_thread")]
 pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
     let mut cluster = Cluster::start(script, has_forwarding).await;
-    let mut subjects = connect_all(&cluster, 0, has_forwarding).await;
+    let mut connections = connect_all(&cluster, 0, has_forwarding).await;
     for node in &NODES[1..] {
         cluster.apply(&Event::Uncordon(*node)).await;
     }
@@ -76,26 +76,26 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
         sh(&format!("ip -n router link set eth1 mtu {}", 1420 - 10 * step));
         // TCP backs off exponentially, so after an interruption the next retransmission can be delayed for as long as the interruption
         // lasted.
-        let time_limit = PATIENCE + start.elapsed();
-        let outcomes = join_all(subjects.iter().map(|subject| subject.connection.check(time_limit))).await;
-        for (subject, outcome) in subjects.into_iter().zip(outcomes) {
-            let holders = cluster.holders(subject.label.address);
-            let recent = &holders[subject.checked_holder..];
-            let pod = cluster.pod(subject.connection.greeting).map_or(Phase::Ready, |pod| pod.phase);
-            let path = Path { origin: subject.origin, pod, holders: &holders, recent };
+        let time_limit = HANG_TIMEOUT + start.elapsed();
+        let outcomes = join_all(connections.iter().map(|tracked| tracked.connection.check(time_limit))).await;
+        for (tracked, outcome) in connections.into_iter().zip(outcomes) {
+            let holders = cluster.holders(tracked.label.address);
+            let recent = &holders[tracked.checked_holder..];
+            let pod = cluster.pod(tracked.connection.greeting).map_or(Phase::Ready, |pod| pod.phase);
+            let path = Path { origin: tracked.origin, pod, holders: &holders, recent };
             observations.push(Observation {
                 step,
-                label: subject.label,
+                label: tracked.label,
                 outcome,
                 cause: path.cause_of_reset(event, has_forwarding),
-                holders: holders[subject.first_holder..].to_vec(),
+                holders: holders[tracked.first_holder..].to_vec(),
                 has_moved: recent.first() != recent.last(),
             });
             if outcome == Outcome::Works {
-                next.push(Subject { checked_holder: holders.len() - 1, ..subject });
+                next.push(TrackedConnection { checked_holder: holders.len() - 1, ..tracked });
             }
         }
-        subjects = next;
+        connections = next;
     }
     log.push(cluster.logs());
     // Take the ports down to free their neighbour entries. The namespaces last as long as the test process, and their neighbour entries
@@ -105,8 +105,12 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
 }
 
 /// Opens a connection of each kind.
-async fn connect_all(cluster: &Cluster, opened_before: usize, has_forwarding: bool) -> Vec<Subject> {
-    let mut subjects = Vec::new();
+async fn connect_all(
+    cluster: &Cluster,
+    opened_before: usize,
+    has_forwarding: bool,
+) -> Vec<TrackedConnection> {
+    let mut connections = Vec::new();
     for (policy, addresses) in SERVICES {
         let mut allowed = cluster.state.best_holders(policy);
         if policy == Policy::Local && !has_forwarding {
@@ -117,31 +121,32 @@ async fn connect_all(cluster: &Cluster, opened_before: usize, has_forwarding: bo
         }
         for address in addresses {
             for (host, is_busy) in [("client", false), ("client", true), ("far", false), ("far", true)] {
-                subjects.push(
+                connections.push(
                     connect(cluster, Label { opened_before, policy, address, host, is_busy }, &allowed).await,
                 );
             }
         }
     }
-    subjects
+    connections
 }
 
 /// Waits until a new connection passes through one of the `allowed` holders.
-async fn connect(cluster: &Cluster, label: Label, allowed: &[Node]) -> Subject {
+async fn connect(cluster: &Cluster, label: Label, allowed: &[Node]) -> TrackedConnection {
     let attempt = async || {
         let connection = Connection::open(label.host, socket(label.address, PORT), label.is_busy).await?;
         let origin = cluster.origin(connection.greeting);
         let holders = cluster.holders(label.address);
         let first_holder = holders.len().checked_sub(1)?;
-        let subject = Subject { label, connection, origin, first_holder, checked_holder: first_holder };
-        (allowed.contains(&origin) && holders[first_holder] == origin).then_some(subject)
+        let tracked =
+            TrackedConnection { label, connection, origin, first_holder, checked_holder: first_holder };
+        (allowed.contains(&origin) && holders[first_holder] == origin).then_some(tracked)
     };
     eventually(&format!("{label:?} through one of the nodes {allowed:?}"), async || {
-        let subject = attempt().await;
-        if subject.is_none() {
-            sleep(RETRY).await;
+        let tracked = attempt().await;
+        if tracked.is_none() {
+            sleep(RETRY_INTERVAL).await;
         }
-        subject
+        tracked
     })
     .await
 }
