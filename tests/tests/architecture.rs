@@ -86,14 +86,14 @@ impl Reader {
         reader.found
     }
 
-    fn note(&mut self, path: &[String]) {
+    fn record_path(&mut self, path: &[String]) {
         let to = match path.first().map(String::as_str) {
             Some("crate") => path[1..].to_vec(),
             Some("self") => [&self.module[..], &path[1..]].concat(),
             Some("super") => {
-                let ups = path.iter().take_while(|part| *part == "super").count();
-                let Some(depth) = self.module.len().checked_sub(ups) else { return };
-                [&self.module[..depth], &path[ups..]].concat()
+                let super_count = path.iter().take_while(|part| *part == "super").count();
+                let Some(depth) = self.module.len().checked_sub(super_count) else { return };
+                [&self.module[..depth], &path[super_count..]].concat()
             }
             // Another crate, the standard library, or a name imported by `use`.
             _ => path.iter().map(|part| format!("::{part}")).collect(),
@@ -101,17 +101,17 @@ impl Reader {
         self.found.push(Reference { from: self.module.clone(), to });
     }
 
-    fn note_tree(&mut self, before: &mut Vec<String>, tree: &UseTree) {
+    fn record_use_tree(&mut self, before: &mut Vec<String>, tree: &UseTree) {
         match tree {
             UseTree::Path(path) => {
                 before.push(path.ident.to_string());
-                self.note_tree(before, &path.tree);
+                self.record_use_tree(before, &path.tree);
                 before.pop();
             }
-            UseTree::Group(group) => group.items.iter().for_each(|tree| self.note_tree(before, tree)),
-            UseTree::Name(name) => self.note(&[&before[..], &[name.ident.to_string()]].concat()),
-            UseTree::Rename(name) => self.note(&[&before[..], &[name.ident.to_string()]].concat()),
-            UseTree::Glob(_) => self.note(&before.clone()),
+            UseTree::Group(group) => group.items.iter().for_each(|tree| self.record_use_tree(before, tree)),
+            UseTree::Name(name) => self.record_path(&[&before[..], &[name.ident.to_string()]].concat()),
+            UseTree::Rename(name) => self.record_path(&[&before[..], &[name.ident.to_string()]].concat()),
+            UseTree::Glob(_) => self.record_path(&before.clone()),
         }
     }
 }
@@ -150,12 +150,12 @@ impl<'ast> Visit<'ast> for Reader {
     }
 
     fn visit_item_use(&mut self, item: &'ast syn::ItemUse) {
-        self.note_tree(&mut Vec::new(), &item.tree);
+        self.record_use_tree(&mut Vec::new(), &item.tree);
     }
 
     fn visit_path(&mut self, path: &'ast syn::Path) {
         let parts: Vec<String> = path.segments.iter().map(|part| part.ident.to_string()).collect();
-        self.note(&parts);
+        self.record_path(&parts);
         visit::visit_path(self, path);
     }
 
@@ -246,10 +246,10 @@ fn decision_logic_is_pure() {
             }
             let path = to.iter().map(|part| part.trim_start_matches(':')).collect::<Vec<_>>().join("::");
             let foreign = to.first().is_some_and(|part| part.starts_with("::"));
-            let begins = |root: &&&str| {
+            let is_prefix = |root: &&&str| {
                 path.strip_prefix(**root).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
             };
-            let impure = foreign && IMPURE_ROOTS.iter().find(begins).is_some()
+            let impure = foreign && IMPURE_ROOTS.iter().find(is_prefix).is_some()
                 || IMPURE_CALLS.iter().any(|call| path.ends_with(call));
             if impure {
                 found.insert(format!("{name}: {}: {path}", from.join("::")));
@@ -270,23 +270,23 @@ fn every_crate_of_the_workspace_is_checked() {
 }
 
 /// Collects the module folders that have a sibling `.rs` file of the same name.
-fn files_beside_folders(folder: &Path, found: &mut Vec<String>) {
+fn folders_with_a_sibling_rs_file(folder: &Path, found: &mut Vec<String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             if path.with_extension("rs").exists() {
                 found.push(path.display().to_string());
             }
-            files_beside_folders(&path, found);
+            folders_with_a_sibling_rs_file(&path, found);
         }
     }
 }
 
 #[test]
-fn a_module_with_children_is_the_mod_rs_of_their_folder() {
+fn a_module_with_children_is_defined_in_mod_rs() {
     let mut found = Vec::new();
     for name in CRATES {
-        files_beside_folders(&root(name).join("src"), &mut found);
+        folders_with_a_sibling_rs_file(&root(name).join("src"), &mut found);
     }
     assert!(found.is_empty(), "a file has the same name as a sibling folder:\n{}", found.join("\n"));
 }
@@ -309,8 +309,8 @@ fn a_dependency_cycle_is_detected() {
     let dependencies = dependencies(&references);
     let top = BTreeMap::from([("a", BTreeSet::from(["b"])), ("b", BTreeSet::from(["a"]))]);
     assert_eq!(cycles(&dependencies[&[][..]]), top);
-    let below = BTreeMap::from([("x", BTreeSet::from(["y"])), ("y", BTreeSet::from(["x"]))]);
-    assert_eq!(cycles(&dependencies[&["leaf".to_owned()][..]]), below);
+    let nested = BTreeMap::from([("x", BTreeSet::from(["y"])), ("y", BTreeSet::from(["x"]))]);
+    assert_eq!(cycles(&dependencies[&["leaf".to_owned()][..]]), nested);
 }
 
 /// Whether a path names one of kube's ways to start a watch. The watcher's event and error types do not count.

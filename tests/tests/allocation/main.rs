@@ -201,8 +201,8 @@ async fn a_full_range_is_reported_and_recovers_after_a_release() {
         let events = Api::<Event>::all(client.clone());
         for _ in 0..2000 {
             let all = events.list(&ListParams::default()).await.unwrap().items;
-            let mut of_it = all.iter().filter(|event| event.involved_object.name.as_deref() == Some(name));
-            if let Some(event) = of_it.next_back() {
+            let mut matching = all.iter().filter(|event| event.involved_object.name.as_deref() == Some(name));
+            if let Some(event) = matching.next_back() {
                 return (event.reason.clone().unwrap(), event.message.clone().unwrap());
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -235,33 +235,36 @@ async fn a_full_range_is_reported_and_recovers_after_a_release() {
 }
 
 /// Stops a leader at one of its writes: either before the API server receives the write, or before the leader receives the response.
-struct Fuse {
+struct KillSwitch {
     left: AtomicUsize,
-    sent: bool,
-    blown: Notify,
+    after_write: bool,
+    triggered: Notify,
 }
 
-impl Fuse {
-    fn new(writes: usize, sent: bool) -> Arc<Self> {
-        Arc::new(Self { left: AtomicUsize::new(writes), sent, blown: Notify::new() })
+impl KillSwitch {
+    fn new(writes: usize, after_write: bool) -> Arc<Self> {
+        Arc::new(Self { left: AtomicUsize::new(writes), after_write, triggered: Notify::new() })
     }
 
     fn client(self: &Arc<Self>, lab: &Portless) -> Client {
-        let (fuse, router) = (Arc::clone(self), lab.trusting());
+        let (kill_switch, router) = (Arc::clone(self), lab.trusting());
         let service = tower::service_fn(move |request: Request<Body>| {
-            let (fuse, router) = (Arc::clone(&fuse), router.clone());
+            let (kill_switch, router) = (Arc::clone(&kill_switch), router.clone());
             async move {
                 let writes = request.method() != Method::GET;
-                let left =
-                    || fuse.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+                let left = || {
+                    kill_switch
+                        .left
+                        .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+                };
                 let last = writes && left().unwrap_or(0) == 0;
-                if last && !fuse.sent {
-                    fuse.blown.notify_one();
+                if last && !kill_switch.after_write {
+                    kill_switch.triggered.notify_one();
                     std::future::pending::<()>().await;
                 }
                 let response = router.oneshot(request).await;
                 if last {
-                    fuse.blown.notify_one();
+                    kill_switch.triggered.notify_one();
                     std::future::pending::<()>().await;
                 }
                 response
@@ -283,8 +286,8 @@ async fn change(services: &Api<Service>, rng: &mut StdRng) {
         2 => drop(services.delete(&name, &DeleteParams::default()).await),
         3 => {
             let ip = format!("10.96.0.{}", rng.random_range(2..15));
-            let asks = json!({"clusterIP": ip, "ports": [{"port": 80}]});
-            drop(services.create(&PostParams::default(), &service(&name, &asks)).await);
+            let requested_ip_spec = json!({"clusterIP": ip, "ports": [{"port": 80}]});
+            drop(services.create(&PostParams::default(), &service(&name, &requested_ip_spec)).await);
         }
         4 => {
             let patch = Patch::Merge(json!({"spec": {"type": "NodePort"}}));
@@ -299,21 +302,21 @@ async fn change(services: &Api<Service>, rng: &mut StdRng) {
 
 /// Asserts that every Event names the range that was full, or the Service that holds a requested address or port. An Event about any other
 /// error fails the test.
-async fn events_are_clear(client: &Client) {
+async fn assert_events_name_their_cause(client: &Client) {
     for event in Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap() {
         let (reason, message) = (event.reason.unwrap_or_default(), event.message.unwrap_or_default());
-        let words = match reason.as_str() {
+        let expected_text = match reason.as_str() {
             "ServiceCIDRFull" => "10.96.0.0/28 (ServiceCIDR kubernetes) has",
             "PortRangeFull" => "30000-30019",
             "ClusterIPAlreadyAllocated" | "PortAlreadyAllocated" => "was assigned to Service default/s",
             _ => panic!("{reason}: {message}"),
         };
-        assert!(message.contains(words), "{reason}: {message}");
+        assert!(message.contains(expected_text), "{reason}: {message}");
     }
 }
 
 /// Runs a hundred takeovers under load. Returns how long the last leader took to reach a consistent state, on tokio's clock.
-async fn takeovers() -> Duration {
+async fn run_takeovers() -> Duration {
     let lab = lab(&["10.96.0.0/28"], "30000-30019");
     let client = client(&lab);
     let seed = rand::rng().random();
@@ -321,10 +324,10 @@ async fn takeovers() -> Duration {
     let mut rng = StdRng::seed_from_u64(seed);
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
     let stop = CancellationToken::new();
-    let (users, ended, mut of_users) = (services.clone(), stop.clone(), StdRng::seed_from_u64(seed ^ 1));
+    let (users, load_stop, mut load_rng) = (services.clone(), stop.clone(), StdRng::seed_from_u64(seed ^ 1));
     let load = tokio::spawn(async move {
-        while !ended.is_cancelled() {
-            change(&users, &mut of_users).await;
+        while !load_stop.is_cancelled() {
+            change(&users, &mut load_rng).await;
             tokio::task::yield_now().await;
         }
     });
@@ -332,9 +335,9 @@ async fn takeovers() -> Duration {
     let mut before: Option<JoinHandle<()>> = None;
     let mut seen = BTreeSet::new();
     for _ in 0..100 {
-        let fuse = Fuse::new(rng.random_range(0..12), rng.random());
-        let leader = lead(fuse.client(&lab));
-        fuse.blown.notified().await;
+        let kill_switch = KillSwitch::new(rng.random_range(0..12), rng.random());
+        let leader = lead(kill_switch.client(&lab));
+        kill_switch.triggered.notified().await;
         if let Some(before) = before.replace(leader) {
             before.abort();
         }
@@ -349,7 +352,7 @@ async fn takeovers() -> Duration {
     let last = lead(client.clone());
     let stored = settled(&client).await;
     let took = end.elapsed();
-    events_are_clear(&client).await;
+    assert_events_name_their_cause(&client).await;
     println!(
         "{} Services at the end, {} addresses in all, settled after {took:?}",
         stored.services.len(),
@@ -361,13 +364,13 @@ async fn takeovers() -> Duration {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hundred_takeovers_leave_no_duplicate_or_leak() {
-    takeovers().await;
+    run_takeovers().await;
 }
 
 /// The paused clock does not advance while there is work to do, so it measures only the controllers' own backoffs and delays.
 #[tokio::test(start_paused = true)]
 async fn after_a_hundred_takeovers_no_service_waits_two_seconds_for_its_values() {
-    let took = takeovers().await;
+    let took = run_takeovers().await;
     assert!(took <= Duration::from_secs(2), "{took:?}");
 }
 
@@ -398,34 +401,34 @@ async fn run_lifecycle(services: &Api<Service>) {
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
     let mut writes = 0;
-    for sent in [false, true] {
+    for after_write in [false, true] {
         for at in 0.. {
             let lab = lab(&["10.96.0.0/28", "fd00:10:96::/124"], "30000-30009");
             let client = client(&lab);
             let services: Api<Service> = Api::namespaced(client.clone(), "default");
-            let (lifecycle, fuse) = (
+            let (lifecycle, kill_switch) = (
                 {
                     let services = services.clone();
                     tokio::spawn(async move { run_lifecycle(&services).await })
                 },
-                Fuse::new(at, sent),
+                KillSwitch::new(at, after_write),
             );
-            let first = lead(fuse.client(&lab));
+            let first = lead(kill_switch.client(&lab));
             let (mut lifecycle, settled_first) = (lifecycle, async {
                 settled(&client).await;
             });
-            let blown = tokio::select! {
-                () = fuse.blown.notified() => true,
-                lived = &mut lifecycle => {
-                    lived.unwrap();
+            let triggered = tokio::select! {
+                () = kill_switch.triggered.notified() => true,
+                lifecycle_result = &mut lifecycle => {
+                    lifecycle_result.unwrap();
                     tokio::select! {
-                        () = fuse.blown.notified() => true,
+                        () = kill_switch.triggered.notified() => true,
                         () = settled_first => false,
                     }
                 }
             };
             first.abort();
-            if !blown {
+            if !triggered {
                 // The leader finished without being killed, so every write has been tested.
                 break;
             }

@@ -40,7 +40,7 @@ enum PausePoint {
 }
 
 impl PausePoint {
-    fn is_about(self, request: &Request<Body>) -> bool {
+    fn applies_to(self, request: &Request<Body>) -> bool {
         let (method, part) = match self {
             Self::BeforeRecord | Self::RecordResponse => (Method::POST, "/nodeports"),
             Self::BeforePatch | Self::PatchResponse => (Method::PATCH, "/services/web"),
@@ -64,7 +64,7 @@ enum Change {
 
 /// Intercepts the requests between the leader and the lab.
 struct Gate {
-    held: PausePoint,
+    pause_point: PausePoint,
     used: AtomicBool,
     /// Cancelled when the leader is paused.
     reached: CancellationToken,
@@ -80,23 +80,24 @@ impl Gate {
         let service = tower::service_fn(move |request: Request<Body>| {
             let (gate, router) = (Arc::clone(&gate), router.clone());
             async move {
-                let holds = gate.held.is_about(&request) && !gate.used.swap(true, Ordering::SeqCst);
-                let watches = request.uri().query().is_some_and(|query| query.contains("watch=true"));
-                if holds && gate.held.is_before() {
+                let should_pause =
+                    gate.pause_point.applies_to(&request) && !gate.used.swap(true, Ordering::SeqCst);
+                let is_watch = request.uri().query().is_some_and(|query| query.contains("watch=true"));
+                if should_pause && gate.pause_point.is_before() {
                     gate.hold().await;
                 }
                 let response = router.oneshot(request).await.map_err(BoxError::from)?;
-                if holds && !gate.held.is_before() {
+                if should_pause && !gate.pause_point.is_before() {
                     gate.hold().await;
                 }
                 let response = response.map(|body| body.map_err(BoxError::from).boxed_unsync());
-                let late = |body| DelayedBody {
+                let delay_body = |body| DelayedBody {
                     body,
                     reached: gate.reached.clone(),
                     resume_watches: Box::pin(gate.resume_watches.clone().cancelled_owned()),
                 };
-                Ok::<Response<UnsyncBoxBody<Bytes, BoxError>>, BoxError>(if watches {
-                    response.map(|body| late(body).boxed_unsync())
+                Ok::<Response<UnsyncBoxBody<Bytes, BoxError>>, BoxError>(if is_watch {
+                    response.map(|body| delay_body(body).boxed_unsync())
                 } else {
                     response
                 })
@@ -162,15 +163,15 @@ async fn an_unused_value_is_released_immediately(
         PausePoint::BeforePatch,
         PausePoint::PatchResponse
     )]
-    held: PausePoint,
-    #[values(Change::Type, Change::Deletion, Change::Replacement)] by_user: Change,
+    pause_point: PausePoint,
+    #[values(Change::Type, Change::Deletion, Change::Replacement)] user_change: Change,
     #[values(false, true)] watch_is_first: bool,
 ) {
     let lab = lab(&["10.96.0.0/28"], "30000-30009");
     let client = Client::new(lab.trusting(), "default");
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
     let gate = Arc::new(Gate {
-        held,
+        pause_point,
         used: AtomicBool::new(false),
         reached: CancellationToken::new(),
         open: CancellationToken::new(),
@@ -180,11 +181,11 @@ async fn an_unused_value_is_released_immediately(
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
     services.create(&PostParams::default(), &web).await.unwrap();
     gate.reached.cancelled().await;
-    change(&services, by_user).await;
-    for moment in
+    change(&services, user_change).await;
+    for resume in
         if watch_is_first { [&gate.resume_watches, &gate.open] } else { [&gate.open, &gate.resume_watches] }
     {
-        moment.cancel();
+        resume.cancel();
         until_idle().await;
     }
     let begun = Instant::now();

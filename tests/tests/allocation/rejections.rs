@@ -77,7 +77,7 @@ fn with_admission(lab: &Portless, denies: impl Fn(&Value) -> bool + Clone + Send
 #[case::another_port_of_the_pool(30005, 30005..=30005)]
 #[case::the_fallback(30004, 30005..=30009)]
 #[tokio::test(start_paused = true)]
-async fn a_cool_down_that_the_controller_missed_leads_to_another_choice(
+async fn the_controller_chooses_another_port_after_a_rejection_for_a_cool_down(
     #[case] last_port: u16,
     #[case] expected: std::ops::RangeInclusive<i32>,
 ) {
@@ -100,7 +100,7 @@ async fn a_cool_down_that_the_controller_missed_leads_to_another_choice(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_denial_that_names_no_value_leads_to_the_fallback() {
+async fn the_controller_falls_back_if_a_denial_names_no_address_or_port() {
     let lab = lab(&["10.96.0.0/24"], "30000-30009");
     let client = client(&lab);
     create_pool(&client, 30000, json!({})).await;

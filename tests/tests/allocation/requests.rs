@@ -23,7 +23,7 @@ use crate::{client, lab, lead, service};
 const WITHOUT_A_RETRY: Duration = Duration::from_millis(500);
 
 /// Returns a client and a semaphore. The client's requests with this HTTP method wait until the semaphore is closed.
-fn holding(lab: &Portless, method: Method) -> (Client, Arc<Semaphore>) {
+fn gated_client(lab: &Portless, method: Method) -> (Client, Arc<Semaphore>) {
     let gate = Arc::new(Semaphore::new(0));
     let (router, held) = (lab.trusting(), Arc::clone(&gate));
     let server = tower::service_fn(move |request: Request<Body>| {
@@ -43,7 +43,7 @@ async fn create(client: &Client, name: &str, spec: &Value) {
     services.create(&PostParams::default(), &service(name, spec)).await.unwrap();
 }
 
-fn automatic() -> Value {
+fn spec_with_automatic_allocation() -> Value {
     json!({"type": "NodePort", "ports": [{"port": 80}]})
 }
 
@@ -72,11 +72,11 @@ async fn request_values_of(holder: &str, client: &Client, gate: &Semaphore) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_wins_against_an_automatic_choice_that_is_not_yet_in_its_service() {
+async fn an_explicit_request_wins_over_an_automatic_choice_not_yet_written_to_its_service() {
     let lab = lab(&["10.96.0.0/24"], "30000-30009");
-    let (slow, gate) = holding(&lab, Method::PATCH);
+    let (slow, gate) = gated_client(&lab, Method::PATCH);
     let (client, leader) = (client(&lab), lead(slow));
-    create(&client, "loser", &automatic()).await;
+    create(&client, "loser", &spec_with_automatic_allocation()).await;
     request_values_of("loser", &client, &gate).await;
     leader.abort();
 }
@@ -87,9 +87,9 @@ async fn a_request_wins_against_an_automatic_choice_that_is_not_yet_in_its_servi
 #[tokio::test(start_paused = true)]
 async fn a_request_gets_the_values_of_a_deleted_service(#[case] is_recreated: bool) {
     let lab = lab(&["10.96.0.0/24"], "30000-30009");
-    let (slow, gate) = holding(&lab, Method::DELETE);
+    let (slow, gate) = gated_client(&lab, Method::DELETE);
     let (client, leader) = (client(&lab), lead(slow));
-    create(&client, "old", &automatic()).await;
+    create(&client, "old", &spec_with_automatic_allocation()).await;
     settled(&client).await;
     Api::<Service>::default_namespaced(client.clone()).delete("old", &DeleteParams::default()).await.unwrap();
     if is_recreated {

@@ -51,9 +51,9 @@ impl Stored {
             if claim.addresses.is_empty() && !external && spec.cluster_ip.as_deref() != Some("None") {
                 violations.push(format!("{name} has no address"));
             }
-            let nodes = matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"))
+            let needs_node_ports = matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"))
                 && spec.allocate_load_balancer_node_ports != Some(false);
-            if nodes && spec.ports.iter().flatten().any(|port| port.node_port.is_none()) {
+            if needs_node_ports && spec.ports.iter().flatten().any(|port| port.node_port.is_none()) {
                 violations.push(format!("{name} has no port"));
             }
             let addresses = claim.addresses.iter().map(ToString::to_string);

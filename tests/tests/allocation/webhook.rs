@@ -16,7 +16,7 @@ use service_tests::{
 use tokio::{process::Command, time::sleep};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
+const CRD_API: &str = "/apis/service-control-plane.io/v1alpha1";
 
 struct Webhook {
     process: Process,
@@ -26,7 +26,7 @@ struct Webhook {
 }
 
 /// Starts a webhook that watches the lab, and waits until it is ready.
-async fn webhook(lab: &Lab, more: &[&str]) -> Webhook {
+async fn webhook(lab: &Lab, extra_flags: &[&str]) -> Webhook {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url())).unwrap();
@@ -34,7 +34,7 @@ async fn webhook(lab: &Lab, more: &[&str]) -> Webhook {
     command
         .args(["webhook", "--webhook-port=0", "--bind-address=127.0.0.1", "--kubeconfig"])
         .arg(&kubeconfig)
-        .args(more);
+        .args(extra_flags);
     let process = start_controllers(command, &dir.path().join("log")).await.unwrap_or_else(|e| panic!("{e}"));
     let output = process.output();
     let port = output.split_once("the webhook is listening address=127.0.0.1:").unwrap().1;
@@ -63,7 +63,7 @@ async fn the_webhook_applies_a_pool_that_is_created_while_it_runs() {
     assert_eq!(send_review(&webhook, "before").await, json!({"uid": "before", "allowed": true}));
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool",
         "metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.128/28"]}});
-    lab.client.call("POST", &format!("{OWN}/servicepools"), &pool).await.unwrap();
+    lab.client.call("POST", &format!("{CRD_API}/servicepools"), &pool).await.unwrap();
     let mut tries = 0;
     while !send_review(&webhook, &format!("uid-{tries}")).await["patch"].is_string() {
         tries += 1;

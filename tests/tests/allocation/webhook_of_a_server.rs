@@ -34,12 +34,12 @@ async fn server() -> ApiServer {
     let server = ApiServer::start(BINARY).await.unwrap();
     assert_eq!(server.cannot_call_webhooks(), None, "this test needs KUBEBUILDER_ASSETS");
     // For an ExternalName Service, the API server takes the host from the Service and the port from the webhook configuration.
-    let found = json!({"apiVersion": "v1", "kind": "Service",
+    let webhook_service = json!({"apiVersion": "v1", "kind": "Service",
             "metadata": {"name": "service-webhook", "namespace": "kube-system"},
             "spec": {"type": "ExternalName", "externalName": "localhost"}});
     let is_expected = |namespace: &Value| namespace["status"]["phase"] == "Active";
     server.until("kube-system", "/api/v1/namespaces/kube-system", is_expected).await.unwrap();
-    server.apply(&found).await.unwrap();
+    server.apply(&webhook_service).await.unwrap();
     server
 }
 
@@ -52,14 +52,14 @@ struct Webhook {
 }
 
 impl Webhook {
-    async fn start(server: &ApiServer, account: Account, more: &[&str]) -> Self {
+    async fn start(server: &ApiServer, account: Account, extra_flags: &[&str]) -> Self {
         let proxy = Proxy::start(server.target.clone()).await.unwrap();
         let dir = tempfile::tempdir().unwrap();
         let kubeconfig = dir.path().join("kubeconfig");
         std::fs::write(&kubeconfig, server.kubeconfig_of(account, &proxy.url()).await.unwrap()).unwrap();
         let mut command = Command::new(BINARY);
         command.args(["webhook", "--webhook-port=0", "--bind-address=127.0.0.1", "--kubeconfig"]);
-        command.arg(&kubeconfig).args(more);
+        command.arg(&kubeconfig).args(extra_flags);
         let process = start_controllers(command, &dir.path().join("log")).await.unwrap();
         let output = process.output();
         let (_, rest) = output.split_once("the webhook is listening address=127.0.0.1:").unwrap();
@@ -106,9 +106,9 @@ async fn create(server: &ApiServer, name: &str, spec: &Value, query: &str) -> (u
 /// seen the pool. Each trial Service is deleted again.
 async fn until_pool_applies(server: &ApiServer, namespace: &str) {
     let path = format!("/api/v1/namespaces/{namespace}/services");
-    let try_it = service("tries", &json!({"ports": [{"port": 80}]}));
+    let trial_service = service("tries", &json!({"ports": [{"port": 80}]}));
     eventually("an address of the pool", async || {
-        let (code, created) = server.client.call("POST", &path, &try_it).await.unwrap();
+        let (code, created) = server.client.call("POST", &path, &trial_service).await.unwrap();
         assert_eq!(code, 201, "{created}");
         server.send("DELETE", &format!("{path}/tries"), &Value::Null).await.unwrap();
         is_in_pool(&created).then_some(())
@@ -199,11 +199,11 @@ async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted(
     service_tls::Authority::load_or_generate(dir.path()).unwrap();
     let file = |flag: &str, name: &str| format!("--{flag}={}", dir.path().join(name).display());
     let files = [file("tls-cert-file", "ca.crt"), file("tls-private-key-file", "ca.key")];
-    let stranger = Webhook::start(&server, Account::Webhook, &[&files[0], &files[1]]).await;
-    configure(&server, &stranger).await;
+    let untrusted_webhook = Webhook::start(&server, Account::Webhook, &[&files[0], &files[1]]).await;
+    configure(&server, &untrusted_webhook).await;
     let (code, created) = create(&server, "distrusted", &plain, "").await;
     assert_eq!((code, is_in_pool(&created)), (201, false), "{created}");
-    stranger.process.terminate().await.unwrap();
+    untrusted_webhook.process.terminate().await.unwrap();
     // The webhook returns, with another CA and on another port.
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook).await;

@@ -22,7 +22,7 @@ fn traffic_survives_the_move_upgrades_a_reboot_and_the_way_back() {
     let cluster = Cluster::start_with_controllers(STOCK_CONTROLLERS);
     verify::passes_without_flags(&cluster, || serves_web_with_kube_proxy(&cluster));
     let traffic = cluster.start_traffic();
-    moves(&cluster);
+    migrates(&cluster);
     upgrade::assert_rejected(
         &cluster,
         "--set proxy.extraArgs={--backend=iptables}",
@@ -34,7 +34,7 @@ fn traffic_survives_the_move_upgrades_a_reboot_and_the_way_back() {
     traffic.assert_no_failures();
 
     survives_a_reboot(&cluster);
-    moves_back(&cluster);
+    reverts_the_migration(&cluster);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn run_the_workers_boot_script(cluster: &Cluster) {
     cluster.on_node("n2", &format!("ip address add {SECOND_ADDRESS}/24 dev eth0; {FIREWALL}"));
 }
 
-fn everywhere(cluster: &Cluster, script: &str) -> String {
+fn on_every_node(cluster: &Cluster, script: &str) -> String {
     NODES.map(|node| cluster.on_node(node, script)).join("\n")
 }
 
@@ -81,11 +81,11 @@ fn await_every_address(cluster: &Cluster, service: &str) {
 
 /// Asserts that kube-proxy serves the nodes. Stale rules keep working until the endpoints change, so this also replaces the pods.
 fn assert_kube_proxy_serves(cluster: &Cluster) {
-    let tables = everywhere(cluster, "nft list tables");
+    let tables = on_every_node(cluster, "nft list tables");
     assert!(tables.contains("ip nat") && !tables.contains("proxy"), "{tables}");
     cluster.roll_web();
     await_every_address(cluster, "web");
-    everywhere(cluster, "curl -fsS --retry 20 --retry-all-errors --retry-delay 1 127.0.0.1:10256/healthz");
+    on_every_node(cluster, "curl -fsS --retry 20 --retry-all-errors --retry-delay 1 127.0.0.1:10256/healthz");
 }
 
 fn await_waiting_proxies(cluster: &Cluster, namespace: &str) {
@@ -143,7 +143,7 @@ fn fails_and_rolls_back_in_another_namespace(cluster: &Cluster) {
     cluster.until("kubectl -n netplane get pods", "No resources");
 }
 
-fn moves(cluster: &Cluster) {
+fn migrates(cluster: &Cluster) {
     // Give this timeout a value other than kube-proxy's, as on a node where kube-proxy never ran.
     cluster.on_node("n2", "echo 60 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait");
     cluster.follow("1. Install the chart");
@@ -156,7 +156,7 @@ fn moves(cluster: &Cluster) {
     await_controller_manager(cluster, &format!(",{DISABLED}"));
 
     cluster.assert_conntrack_timeouts("n2");
-    assert!(!everywhere(cluster, "iptables-save").contains("KUBE-SVC"));
+    assert!(!on_every_node(cluster, "iptables-save").contains("KUBE-SVC"));
     assert!(
         cluster.on_node("n2", "nft list ruleset").contains("10.244.0.0/20"),
         "the pod range of kube-proxy"
@@ -186,7 +186,7 @@ fn survives_a_reboot(cluster: &Cluster) {
     cluster.sh("kubectl -n kube-system rollout status daemonset/service-node-proxy");
 }
 
-fn moves_back(cluster: &Cluster) {
+fn reverts_the_migration(cluster: &Cluster) {
     let traffic = cluster.start_traffic();
     cluster.on_node("n1", &commands(GUIDE, "1. Enable upstream's endpoint controllers"));
     await_controller_manager(cluster, "");

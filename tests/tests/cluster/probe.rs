@@ -70,8 +70,8 @@ fn each_planted_cause_comes_first_and_nothing_is_left_behind() {
         Box::new(|| a_dry_run_prints_valid_objects(cluster)),
         Box::new(|| cleans_up_on_ctrl_c(cluster)),
     ];
-    cases.extend(ERRORS.map(|case| Box::new(move || fails(cluster, case)) as _));
-    cases.extend(CAUSES.map(|case| Box::new(move || finds(cluster, case)) as _));
+    cases.extend(ERRORS.map(|case| Box::new(move || assert_fails(cluster, case)) as _));
+    cases.extend(CAUSES.map(|case| Box::new(move || assert_reports_cause(cluster, case)) as _));
     let cases = Mutex::new(cases);
     let next = || cases.lock().pop();
     thread::scope(|scope| {
@@ -95,7 +95,7 @@ fn probe(cluster: &Cluster, arguments: &str) -> (u8, String, String) {
     (status.parse().unwrap(), out.to_owned(), err.to_owned())
 }
 
-fn finds(cluster: &Cluster, (arguments, code, part): (&str, &str, &str)) {
+fn assert_reports_cause(cluster: &Cluster, (arguments, code, part): (&str, &str, &str)) {
     let (status, out, err) = probe(cluster, &format!("{arguments} -o json"));
     assert_eq!(status, u8::from(!code.is_empty()), "{arguments}: {out}{err}");
     let report: Value = serde_json::from_str(&out).unwrap();
@@ -104,17 +104,17 @@ fn finds(cluster: &Cluster, (arguments, code, part): (&str, &str, &str)) {
         // Each of the 2 probe pods tests 2 endpoints, 2 node ports and 3 other targets. The backend tests 1 target, and this machine tests
         // 3 targets.
         let outcomes: Vec<_> =
-            report["connections"].as_array().unwrap().iter().map(|own| &own["outcome"]).collect();
+            report["connections"].as_array().unwrap().iter().map(|item| &item["outcome"]).collect();
         assert_eq!(outcomes, ["Reached"; 18], "{out}");
     } else {
         let problems: Vec<_> =
-            findings.iter().filter(|own| own["severity"] == "Problem").map(|own| &own["code"]).collect();
+            findings.iter().filter(|item| item["severity"] == "Problem").map(|item| &item["code"]).collect();
         assert_eq!(problems, [code], "{arguments}: {out}");
         assert!(findings[0]["message"].as_str().unwrap().contains(part), "{arguments}: {out}");
     }
 }
 
-fn fails(cluster: &Cluster, (arguments, part): (&str, &str)) {
+fn assert_fails(cluster: &Cluster, (arguments, part): (&str, &str)) {
     let (status, out, err) = probe(cluster, arguments);
     let last = err.lines().last().unwrap_or_default();
     assert!(

@@ -7,7 +7,7 @@ use crate::{harness::Cluster, load_balancer};
 const FIXTURE: &str = include_str!("../../fixtures/alerts.yaml");
 
 /// Whether a scrape has a sample with the name and at least the labels of `series`.
-fn has(scrape: &str, series: &str) -> bool {
+fn has_series(scrape: &str, series: &str) -> bool {
     let (name, labels) = series.trim_end_matches('}').split_once('{').unwrap();
     scrape.lines().any(|line| {
         line.split(['{', ' ']).next() == Some(name) && labels.split(',').all(|label| line.contains(label))
@@ -40,7 +40,7 @@ pub(crate) fn have_the_series_of_the_alert_tests(cluster: &Cluster) {
     ] {
         let scrape = cluster.on_node(&holder, &script);
         let expected = fixture["healthy"][job].as_object().unwrap().keys();
-        let missing: Vec<_> = expected.filter(|series| !has(&scrape, series)).collect();
+        let missing: Vec<_> = expected.filter(|series| !has_series(&scrape, series)).collect();
         assert!(missing.is_empty(), "{job} lacks {missing:#?}\n{scrape}");
     }
 }
@@ -59,7 +59,7 @@ pub(crate) fn show_failed_webhook_calls(cluster: &Cluster) {
             cluster.try_sh("kubectl create service clusterip probe --tcp=80 --dry-run=server");
             let (_, scrape) =
                 cluster.try_sh("kubectl get --raw /metrics | grep ^apiserver_admission_webhook");
-            (has(&scrape, series), scrape)
+            (has_series(&scrape, series), scrape)
         });
     }
 }

@@ -58,7 +58,7 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
     removes_the_flag_with_kubectl(&cluster);
     traffic.assert_no_failures();
 
-    gives_way_to_a_new_kube_proxy(&cluster);
+    hands_over_to_a_new_kube_proxy(&cluster);
 }
 
 fn upgrade(flags: &str) -> String {
@@ -139,7 +139,7 @@ fn removes_the_flag_with_kubectl(cluster: &Cluster) {
     await_proxies_with_the_flag(cluster, "");
 }
 
-fn gives_way_to_a_new_kube_proxy(cluster: &Cluster) {
+fn hands_over_to_a_new_kube_proxy(cluster: &Cluster) {
     cluster.sh("kubectl delete validatingadmissionpolicybinding team");
     let (succeeded, output) = cluster.try_sh(&format!("{UPGRADE} --namespace kube-system --reset-values"));
     assert!(!succeeded && output.contains("start kube-proxy first"), "{output}");

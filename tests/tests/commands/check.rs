@@ -107,11 +107,16 @@ const ESCAPE: [&str; 2] = ["selector: {app: web}", "selector: {app: \"\\e[31mred
 #[case("simulate --fail-on problem", TYPO, 1, "Problem NoPods")]
 #[case("simulate", ["replicas: 1", "replicas: 2000000"], 1, "limit of 100000 simulated pods")]
 #[tokio::test]
-async fn manifests(#[case] command: &str, #[case] edit: [&str; 2], #[case] status: i32, #[case] words: &str) {
+async fn each_command_reports_the_expected_result_for_edited_manifests(
+    #[case] command: &str,
+    #[case] edit: [&str; 2],
+    #[case] status: i32,
+    #[case] expected: &str,
+) {
     for flag in ["-f", "--dump"] {
         let (code, text) =
             run(&format!("{command} {flag} web.yaml"), &WEB.replace(edit[0], edit[1]), "").await;
-        assert!(code == status && text.contains(words), "{code}: {text}");
+        assert!(code == status && text.contains(expected), "{code}: {text}");
         assert!(!text.contains('\u{1b}') && !text.contains("\nsecond"), "{text:?}");
     }
 }
@@ -133,7 +138,7 @@ async fn without_a_server_the_error_says_what_to_do() {
 }
 
 #[tokio::test]
-async fn a_cluster_and_changes_to_it_are_checked() {
+async fn check_covers_a_live_cluster_and_proposed_changes_to_it() {
     let pod = json!({"metadata": {"name": "p", "labels": {"app": "web"}}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]}});
     let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n1"}})), (PODS, pod)];
     let cluster =
@@ -163,7 +168,7 @@ async fn a_cluster_and_changes_to_it_are_checked() {
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "new"},
         "spec": {"nodePorts": [{"firstPort": 31000, "lastPort": 31099}], "fallback": "Forbidden"}});
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}});
-    for (command, manifest, status, words) in [
+    for (command, manifest, status, expected) in [
         (change, ingress(80), 0, "Checked 1 Service: no problems found"),
         (change, ingress(81), 1, "Problem IngressPortMissing"),
         (change, client, 0, "Checked 1 Service: 1 warning.\n"),
@@ -178,7 +183,7 @@ async fn a_cluster_and_changes_to_it_are_checked() {
     ] {
         let (code, text) =
             run(&format!("{command} -n {namespace}"), &manifest.to_string(), &kubeconfig).await;
-        assert!(code == status && text.contains(words), "{command}: {code}: {text}");
+        assert!(code == status && text.contains(expected), "{command}: {code}: {text}");
     }
     cluster.stop().await.unwrap();
 }

@@ -41,12 +41,12 @@ impl Repository {
 }
 
 /// The whole output of a run that finds nothing.
-fn clean(services: &str) -> String {
+fn output_without_findings(services: &str) -> String {
     let scope = "Scope: the files. Not covered: a live cluster (--from-server), traffic (`probe`).";
     format!("{scope}\nChecked {services}: no problems found.\n")
 }
 
-fn typo() -> String {
+fn web_with_selector_typo() -> String {
     WEB.replace("selector: {app: web}", "selector: {app: wbe}")
 }
 
@@ -56,24 +56,31 @@ fn unlabeled() -> String {
 }
 
 #[test]
-fn a_damaged_file_neither_stops_the_check_nor_passes() {
+fn check_continues_after_a_damaged_file_but_does_not_pass() {
     let repository = Repository::with(&[("a/map.yaml", TEMPLATE), ("README.md", ""), ("web.yaml", WEB)]);
     let text = repository.check("-f .", 2);
     has(&text, &["Not read: ./a/map.yaml:4: ", "Checked 1 Service", "Not checked: 1 unread path."]);
     assert!(!text.contains("no problems found"), "{text}");
     for pattern in ["./a/", "map.*", "a/*.yaml"] {
-        assert_eq!(repository.check(&format!("-f . --exclude {pattern}"), 0), clean("1 Service"));
+        assert_eq!(
+            repository.check(&format!("-f . --exclude {pattern}"), 0),
+            output_without_findings("1 Service")
+        );
     }
     has(
-        &Repository::with(&[("a.yaml", TEMPLATE), ("web.yaml", &typo())]).check("-f .", 1),
+        &Repository::with(&[("a.yaml", TEMPLATE), ("web.yaml", &web_with_selector_typo())]).check("-f .", 1),
         &["NoPods", "Not read"],
     );
 }
 
 #[test]
-fn a_duplicate_names_both_files() {
-    let repository =
-        Repository::with(&[("a/0.yaml", &typo()), ("a/1.yaml", WEB), ("a/2.yaml", WEB), ("b/1.yaml", WEB)]);
+fn a_duplicate_service_is_reported_with_both_files() {
+    let repository = Repository::with(&[
+        ("a/0.yaml", &web_with_selector_typo()),
+        ("a/1.yaml", WEB),
+        ("a/2.yaml", WEB),
+        ("b/1.yaml", WEB),
+    ]);
     has(&repository.check("-f a --fail-on warning", 1), &["in a/0.yaml:1 and in a/1.yaml:1"]);
     has(&repository.check("-f a/1.yaml,a/2.yaml --fail-on warning", 0), &["Note DuplicateService"]);
     has(
@@ -141,42 +148,42 @@ fn an_ignored_definition_of_another_kind_is_named_too() {
 }
 
 /// Runs a command in a directory with these files, and returns its exit status and all its output.
-fn run_among(files: &[(&str, &str)], arguments: &str) -> (Option<i32>, String) {
+fn run_with_files(files: &[(&str, &str)], arguments: &str) -> (Option<i32>, String) {
     let repository = Repository::with(files);
     let output = Command::new(BINARY).args(arguments.split(' ')).current_dir(&repository.0).output().unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
 #[test]
-fn ranges_and_the_proxy_name_a_repeated_service() {
+fn ranges_and_proxy_report_a_service_that_is_defined_twice() {
     let service = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {clusterIP: 10.96.0.5, ports: [{port: 80}]}}";
     let node = "{apiVersion: v1, kind: Node, metadata: {name: a}}";
     let files = [("node.yaml", node), ("a.yaml", service), ("b.yaml", &service.replace("0.5", "0.6"))];
     for command in ["ranges -f .", "proxy --dry-run --hostname-override a -f ."] {
-        has(&run_among(&files, command).1, &["some Services", "web", "defined more than once"]);
-        assert!(!run_among(&files[..2], command).1.contains("more than once"));
+        has(&run_with_files(&files, command).1, &["some Services", "web", "defined more than once"]);
+        assert!(!run_with_files(&files[..2], command).1.contains("more than once"));
     }
 }
 
 #[test]
 fn a_finding_in_a_replaced_definition_names_its_file() {
     let misspelled = WEB.replace("containerPort:", "nmae: a, containerPort:");
-    let (_, text) = run_among(&[("a/web.yaml", &misspelled), ("b/web.yaml", WEB)], "simulate -f a,b");
+    let (_, text) = run_with_files(&[("a/web.yaml", &misspelled), ("b/web.yaml", WEB)], "simulate -f a,b");
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     has(&text, &["UnknownField", "an earlier definition, at a/web.yaml:"]);
 }
 
 #[test]
-fn a_repeated_workload_alone_is_nothing_to_simulate() {
+fn simulate_fails_if_the_input_has_only_a_duplicated_workload() {
     let (_, workload) = WEB.split_once("---").unwrap();
     let (code, text) =
-        run_among(&[("a.yaml", workload), ("b.yaml", &workload.replace("80", "81"))], "simulate -f .");
+        run_with_files(&[("a.yaml", workload), ("b.yaml", &workload.replace("80", "81"))], "simulate -f .");
     assert_eq!(code, Some(1), "{text}");
     has(&text, &["nothing to simulate"]);
 }
 
 #[test]
-fn a_service_alone_in_its_directory_fails_only_if_a_workload_could_be_meant() {
+fn a_service_without_pods_in_its_directory_fails_only_if_a_workload_elsewhere_nearly_matches() {
     let (service, workload) = WEB.split_once("---").unwrap();
     for (port, status, words) in
         [("port: 4222", 0, "Not checked: 1 selector."), ("port: 80", 1, "Problem NoPods")]
@@ -212,7 +219,7 @@ fn overlays_are_rendered_and_checked_separately() {
         ("unfinished/kustomization.yaml", "resources: [absent.yaml]"),
         ("plain/web.yaml", WEB),
     ]);
-    assert_eq!(repository.check("--kustomize=-dev", 0), clean("1 Service"));
+    assert_eq!(repository.check("--kustomize=-dev", 0), output_without_findings("1 Service"));
     has(
         &repository.check("-f . -k .", 1),
         &[
@@ -222,12 +229,18 @@ fn overlays_are_rendered_and_checked_separately() {
         ],
     );
     repository.check("-f . -k . --exclude prod", 2);
-    assert_eq!(repository.check("-f . -k . --exclude prod,unfinished", 0), clean("2 Services"));
+    assert_eq!(
+        repository.check("-f . -k . --exclude prod,unfinished", 0),
+        output_without_findings("2 Services")
+    );
 }
 
 #[test]
-fn the_command_for_a_repository_needs_no_kustomization() {
-    assert_eq!(Repository::with(&[("web.yaml", WEB)]).check("-f . -k .", 0), clean("1 Service"));
+fn check_with_both_f_and_k_needs_no_kustomization() {
+    assert_eq!(
+        Repository::with(&[("web.yaml", WEB)]).check("-f . -k .", 0),
+        output_without_findings("1 Service")
+    );
     has(&Repository::with(&[("web.yaml", WEB)]).check("-k .", 2), &["no kustomization found"]);
     let chart =
         Repository::with(&[("Chart.yaml", "apiVersion: v2\nname: web"), ("templates/a.yaml", TEMPLATE)]);
@@ -245,7 +258,7 @@ fn every_file_is_checked_or_listed_as_not_read() {
         ("web.yaml", WEB),
         ("patches/type.yaml", patch),
         ("disabled.yaml", patch),
-        ("extra/shop.yaml", &typo().replace("web", "shop")),
+        ("extra/shop.yaml", &web_with_selector_typo().replace("web", "shop")),
         ("unused/kustomization.yaml", "apiVersion: kustomize.config.k8s.io/v1alpha1\nkind: Component"),
         ("chart/kustomization.yaml", "helmCharts: [{name: a, valuesInline: {secret: hunter2}}]"),
     ]);
@@ -294,22 +307,23 @@ fn kustomizations_and_their_charts_are_checked_together() {
 
 #[test]
 fn sarif_locates_findings_and_unread_files() {
-    let repository = Repository::with(&[("a.yaml", TEMPLATE), ("my app/web.yaml", &typo())]);
+    let repository =
+        Repository::with(&[("a.yaml", TEMPLATE), ("my app/web.yaml", &web_with_selector_typo())]);
     let log: Value = serde_json::from_str(&repository.check("-f . -o sarif", 1)).unwrap();
-    let (run, place) = (
+    let (run, location) = (
         &log["runs"][0],
         |uri, line| json!({"artifactLocation": {"uri": uri}, "region": {"startLine": line}}),
     );
     let (result, unread) = (&run["results"][0], &run["invocations"][0]["toolExecutionNotifications"][0]);
     assert_eq!([&log["version"], &result["ruleId"], &result["level"]], ["2.1.0", "NoPods", "error"]);
     assert_eq!(run["tool"]["driver"]["rules"][0]["id"], "NoPods");
-    assert_eq!(result["locations"][0]["physicalLocation"], place("my%20app/web.yaml", 5));
-    assert_eq!(unread["locations"][0]["physicalLocation"], place("a.yaml", 4));
+    assert_eq!(result["locations"][0]["physicalLocation"], location("my%20app/web.yaml", 5));
+    assert_eq!(unread["locations"][0]["physicalLocation"], location("a.yaml", 4));
 }
 
 #[test]
 fn a_finding_in_several_copies_is_printed_once() {
-    let typo = typo();
+    let typo = web_with_selector_typo();
     let repository = Repository::with(&[("a/web.yaml", &typo), ("b/web.yaml", &typo), ("c/web.yaml", &typo)]);
     let text = repository.check("-f .", 1);
     assert_eq!(text.matches("Problem NoPods").count(), 1, "{text}");

@@ -27,7 +27,7 @@ fn collect<'a>(parent: &'a Value, prefix: &str, fields: &mut BTreeMap<String, Fi
     }
 }
 
-fn code(value: &Value) -> String {
+fn in_backticks(value: &Value) -> String {
     format!("`{}`", value.to_string().trim_matches('"'))
 }
 
@@ -49,11 +49,11 @@ fn the_page_matches_the_schemas() {
             assert_eq!((kind, default == "Required"), (field.kind, field.required), "{row}");
             assert_eq!(
                 default.starts_with('`').then(|| default.to_owned()),
-                field.schema.get("default").map(code),
+                field.schema.get("default").map(in_backticks),
                 "{row}"
             );
             for value in field.schema["enum"].as_array().into_iter().flatten() {
-                assert!(description.contains(&code(value)), "{value} is missing from: {row}");
+                assert!(description.contains(&in_backticks(value)), "{value} is missing from: {row}");
             }
         }
         assert!(fields.is_empty(), "docs/crds.md lacks {:?}", fields.keys());

@@ -75,17 +75,17 @@ async fn every_suggestion_works_in_another_terminal() {
 }
 
 #[tokio::test]
-async fn the_demo_settles_and_mistakes_get_a_next_step() {
+async fn the_demo_converges_and_errors_suggest_a_next_step() {
     let dir = tempfile::tempdir().unwrap();
-    let command = |words: &str| {
+    let command = |arguments: &str| {
         let mut command = Command::new(BINARY);
-        clear_settings(&mut command).args(words.split(' ')).current_dir(&dir);
+        clear_settings(&mut command).args(arguments.split(' ')).current_dir(&dir);
         command
     };
-    let expect = async |words: &str, expected: &str| {
-        let output = command(words).arg("--kubeconfig=kc").output().await.unwrap();
+    let expect = async |arguments: &str, expected: &str| {
+        let output = command(arguments).arg("--kubeconfig=kc").output().await.unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(text.contains(expected), "{words}: {text}");
+        assert!(text.contains(expected), "{arguments}: {text}");
     };
     let lab = command("lab --demo --secure-port=0 --kubeconfig-out=kc");
     let lab = finished_demo(lab, dir.path()).await;
@@ -122,7 +122,7 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     let pods = pods.list(&kube::api::ListParams::default()).await.unwrap().items;
     let pod = pods[0].metadata.name.as_deref().unwrap();
     expect(&format!("explain pod {pod}"), &format!("did you mean demo/{pod}?")).await;
-    for (words, expected) in [
+    for (arguments, expected) in [
         ("explain service demo/broken", "instead of app.kubernetes.io/name=helo"),
         ("check -A", "Problem NoPods: Service demo/broken"),
         ("check -A", "Checked 9 Services: 1 problem"),
@@ -138,7 +138,7 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
         ("check", "namespace default. Not covered: other namespaces (-A)"),
         ("check -n dmeo", "or all with -A"),
     ] {
-        expect(words, expected).await;
+        expect(arguments, expected).await;
     }
     let checked = command("check -A --kubeconfig=kc").output().await.unwrap();
     assert!(!String::from_utf8_lossy(&checked.stdout).contains("AddressNotAnnounced"), "{checked:?}");
@@ -147,7 +147,7 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
 }
 
 #[tokio::test]
-async fn a_data_directory_resumes_its_nodes_without_the_flag() {
+async fn a_lab_restarted_from_its_data_directory_keeps_its_nodes_without_the_nodes_flag() {
     use k8s_openapi::api::core::v1::{Node, Pod};
 
     let dir = tempfile::tempdir().unwrap();

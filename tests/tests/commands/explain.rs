@@ -116,9 +116,9 @@ async fn explain_gives_the_same_result_for_a_server_and_its_dump() {
     let (shop, live) =
         (format!("{}/shop", cluster.server.namespace), ["--kubeconfig", file.to_str().unwrap()]);
     let dumped = ["--dump", dumped.to_str().unwrap()];
-    let run_explain = |more: &[&'static str], place: [&str; 2]| {
+    let run_explain = |more: &[&'static str], source_flags: [&str; 2]| {
         let words: Vec<String> =
-            ["svc", &shop].iter().chain(more).chain(&place).map(|word| (*word).to_owned()).collect();
+            ["svc", &shop].iter().chain(more).chain(&source_flags).map(|word| (*word).to_owned()).collect();
         async move { explain(&words.iter().map(String::as_str).collect::<Vec<_>>()).await }
     };
     let (output, from_dump) =
@@ -185,26 +185,32 @@ async fn explain_covers_every_object_that_a_label_selector_matches() {
     let (file, dumped) = (kubeconfig(&cluster, dir.path()), dump(&cluster, dir.path()).await);
     let (live, dumped) = (["--kubeconfig", file.to_str().unwrap()], ["--dump", dumped.to_str().unwrap()]);
     let namespace = &cluster.server.namespace;
-    let run_explain = |what: &[&'static str], place: [&str; 2]| {
-        let arguments: Vec<String> =
-            what.iter().chain(&["-n", namespace]).chain(&place).map(|text| (*text).to_owned()).collect();
+    let run_explain = |what: &[&'static str], source_flags: [&str; 2]| {
+        let arguments: Vec<String> = what
+            .iter()
+            .chain(&["-n", namespace])
+            .chain(&source_flags)
+            .map(|text| (*text).to_owned())
+            .collect();
         async move { explain(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).await }
     };
-    for place in [live, dumped] {
-        let list = run_explain(&["services", "-l", "team in (a, b)", "-o", "json"], place).await.json();
+    for source_flags in [live, dumped] {
+        let list =
+            run_explain(&["services", "-l", "team in (a, b)", "-o", "json"], source_flags).await.json();
         assert_eq!(list["kind"], "ServiceExplanationList");
         assert_eq!(list["items"].as_array().unwrap().len(), 1);
-        let one = run_explain(&["svc/shop", "-o", "json"], place).await.json();
+        let one = run_explain(&["svc/shop", "-o", "json"], source_flags).await.json();
         for part in ["findings", "addresses", "ports", "pods", "slices", "endpoints", "changes"] {
             assert_eq!(list["items"][0][part], one[part], "{part}");
         }
-        let pods = run_explain(&["pods", "-l", "app=shop,tier=front", "-o", "json"], place).await.json();
+        let pods =
+            run_explain(&["pods", "-l", "app=shop,tier=front", "-o", "json"], source_flags).await.json();
         let names: Vec<&Value> =
             pods["items"].as_array().unwrap().iter().map(|item| &item["pod"]["name"]).collect();
         assert_eq!(names, ["gated", "good"]);
-        let text = run_explain(&["svc", "-l", "team=a"], place).await.out;
+        let text = run_explain(&["svc", "-l", "team=a"], source_flags).await.out;
         assert!(text.starts_with(&format!("Service {namespace}/shop: NodePort")), "{text}");
-        let none = run_explain(&["svc", "-l", "team=c"], place).await;
+        let none = run_explain(&["svc", "-l", "team=c"], source_flags).await;
         assert_eq!(none.code, Some(1));
         assert!(none.err.contains("no matching Services found in namespace"), "{}", none.err);
     }

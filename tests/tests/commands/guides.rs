@@ -82,7 +82,7 @@ impl Drop for Terminal {
 
 #[test]
 #[ignore = "needs root, kubectl, helm and curl"]
-fn the_readme_in_its_printed_order() {
+fn the_commands_of_the_readme_work_in_order() {
     let readme = guide::page("../README.md").replace("cargo run -q --", "service-controller-manager");
     let mut terminal = Terminal::open();
     // Make kubectl fail, because a reader of the README has not installed anything yet.

@@ -90,7 +90,7 @@ fn ranges_reads_a_cluster_ip_without_cluster_ips() {
 }
 
 #[test]
-fn ranges_keeps_the_server_range_next_to_an_excluded_one_and_names_violations() {
+fn ranges_keeps_the_default_range_alongside_an_excluded_range_and_reports_violations() {
     let report = |first: u16| -> Value {
         let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
             "metadata": {"name": "x"}, "spec": {"firstPort": first, "lastPort": first + 99, "role": "Excluded"}});
@@ -154,7 +154,7 @@ fn with_pool() -> String {
 }
 
 #[test]
-fn ranges_does_not_count_the_withheld_values_of_a_pool_as_free() {
+fn ranges_does_not_count_reserved_or_cooling_down_values_as_free() {
     let table = "\
 SERVICEPOOL  VALUES     LOWER USED  UPPER USED  RESERVED  COOLING  FREE
 gold         ipv4       0/0         0/2         1         1        0

@@ -172,7 +172,7 @@ async fn a_line_of_a_stream_is_printed_while_the_next_is_incomplete() {
 }
 
 #[tokio::test]
-async fn input_that_is_not_our_log_is_named_with_the_expected_formats() {
+async fn unrecognized_input_is_reported_with_the_expected_formats() {
     let klog = "I0101 13:58:00.000000       1 controller.go:1] syncing default/web\n";
     let ours = "2026-01-01T13:58:00Z  INFO wrote slices namespace=\"default\" service=\"web\"\n";
     for (files, expected) in [
@@ -190,7 +190,7 @@ async fn input_that_is_not_our_log_is_named_with_the_expected_formats() {
 }
 
 #[tokio::test]
-async fn the_fatal_error_of_a_leader_is_a_log_line() {
+async fn the_fatal_error_of_a_leader_parses_as_a_log_line() {
     let server = ApiServer::lab(BINARY, &["--controllers=none"]).await.unwrap();
     let flags = ["--leader-elect-resource-name=test"];
     let replica = ExternalControllers::on(server, BINARY, Account::Admin, &flags).await.unwrap();

@@ -21,7 +21,7 @@ async fn assert_prints(lab: &Lab, command: &str, status: i32, expected: &[&str])
 }
 
 #[tokio::test]
-async fn the_cause_of_a_missing_node_port_is_the_allocator_until_the_range_is_full() {
+async fn a_missing_node_port_is_attributed_to_the_allocator_unless_the_range_is_full() {
     const FULL: &str = "NodePortRange kubernetes (30000-30001) is full";
     let flags = ["--controllers=none", "--allocation=reconcile"];
     let lab = Lab::start_with(BINARY, &["10.96.0.0/24"], "30000-30001", &flags).await.unwrap();

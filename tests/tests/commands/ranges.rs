@@ -19,7 +19,7 @@ async fn report(arguments: &[&str]) -> Value {
 }
 
 /// Returns the number of used addresses in the default ServiceCIDR's lower band, and the number of Services that block its deletion.
-fn taken(report: &Value) -> [u64; 2] {
+fn used_and_blocking_counts(report: &Value) -> [u64; 2] {
     let all = report["serviceCIDRs"].as_array().unwrap();
     let cidr = all.iter().find(|cidr| cidr["name"] == "kubernetes").unwrap();
     [&cidr["lower"]["used"], &cidr["blockers"]["count"]].map(|count| count.as_u64().unwrap())
@@ -35,12 +35,12 @@ async fn ranges_gives_the_same_result_for_a_server_and_its_dump() {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
     std::fs::write(&kubeconfig, server.kubeconfig()).unwrap();
-    let at = ["--kubeconfig", kubeconfig.to_str().unwrap()];
-    let before = report(&at).await;
+    let kubeconfig_flags = ["--kubeconfig", kubeconfig.to_str().unwrap()];
+    let before = report(&kubeconfig_flags).await;
     let spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.9", "ports": [{"port": 80, "nodePort": 30080}]});
     server.send("POST", SERVICES, &service("web", &spec)).await.unwrap();
-    let live = report(&[IF_CIDR_FLAG, at[0], at[1]]).await;
+    let live = report(&[IF_CIDR_FLAG, kubeconfig_flags[0], kubeconfig_flags[1]]).await;
     let mut dump = String::new();
     for (kind, path) in [
         ("ServiceList", "/api/v1/services"),
@@ -57,20 +57,24 @@ async fn ranges_gives_the_same_result_for_a_server_and_its_dump() {
     std::fs::write(&file, dump).unwrap();
     let dumped = report(&[IF_CIDR_FLAG, "--dump", file.to_str().unwrap()]).await;
     assert_eq!(live, dumped);
-    assert_eq!(taken(&live), taken(&before).map(|count| count + 1));
+    assert_eq!(used_and_blocking_counts(&live), used_and_blocking_counts(&before).map(|count| count + 1));
     let more = live["nodePortRanges"].as_array().unwrap().iter().find(|range| range["name"] == "more");
     let more = more.unwrap();
     let free = |used: u64, free: u64| json!({"used": used, "free": free});
     assert_eq!((&more["lower"], &more["upper"]), (&free(0, 16), &free(1, 83)));
-    assert_eq!(live["outlook"][0]["moves"]["count"], taken(&live)[1]);
+    assert_eq!(live["outlook"][0]["moves"]["count"], used_and_blocking_counts(&live)[1]);
     // Find the server through `KUBECONFIG`, as kubectl does, and limit the blocking Services to one namespace.
-    let of = |namespace: &str| {
+    let report_for_namespace = |namespace: &str| {
         let mut command = Command::new(BINARY);
         command.args(["ranges", "-n", namespace, "--output=json"]).env("KUBECONFIG", &kubeconfig);
         async move { serde_json::from_slice::<Value>(&command.output().await.unwrap().stdout).unwrap() }
     };
-    let (own, other) = (of(&server.namespace).await, of("other").await);
-    let [used, _] = taken(&live);
-    assert_eq!((taken(&own), taken(&other)), ([used, 1], [used, 0]));
+    let (same_namespace, other) =
+        (report_for_namespace(&server.namespace).await, report_for_namespace("other").await);
+    let [used, _] = used_and_blocking_counts(&live);
+    assert_eq!(
+        (used_and_blocking_counts(&same_namespace), used_and_blocking_counts(&other)),
+        ([used, 1], [used, 0])
+    );
     server.stop().await.unwrap();
 }

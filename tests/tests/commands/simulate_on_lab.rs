@@ -130,9 +130,12 @@ async fn ready_endpoints(client: &Client) -> Vec<Endpoint> {
     let mut found = Vec::new();
     for slice in each(&slices["items"]) {
         let service = format!("default/{}", text(&slice["metadata"]["labels"]["kubernetes.io/service-name"]));
-        let ready = each(&slice["endpoints"])
-            .filter(|own| own["nodeName"].is_string() && own["conditions"]["ready"] == true);
-        found.extend(ready.map(|own| (service.clone(), text(&own["addresses"][0]), text(&own["nodeName"]))));
+        let ready = each(&slice["endpoints"]).filter(|candidate| {
+            candidate["nodeName"].is_string() && candidate["conditions"]["ready"] == true
+        });
+        found.extend(ready.map(|candidate| {
+            (service.clone(), text(&candidate["addresses"][0]), text(&candidate["nodeName"]))
+        }));
     }
     found
 }
@@ -156,7 +159,8 @@ fn apply(endpoints: &mut Vec<Endpoint>, write: &Value) {
                 endpoints.push((service.clone(), address.into(), node.into()));
             }
             ["-", address, ..] => {
-                let position = endpoints.iter().position(|own| own.0 == service && own.1 == address);
+                let position =
+                    endpoints.iter().position(|candidate| candidate.0 == service && candidate.1 == address);
                 endpoints.remove(position.expect(&line));
             }
             _ => assert!(line.starts_with('~'), "{line}"),
@@ -166,7 +170,7 @@ fn apply(endpoints: &mut Vec<Endpoint>, write: &Value) {
 
 /// Counts endpoints by Service, IP family and retired node. The nodes that are not retired count as one, because a scheduler may choose any
 /// of them.
-fn census(
+fn count_endpoints(
     endpoints: &[Endpoint],
     retired: &BTreeSet<String>,
 ) -> BTreeMap<(String, bool, Option<String>), usize> {
@@ -178,12 +182,14 @@ fn census(
 }
 
 /// The problems and warnings about the final state. Findings about a single edit are left out.
-fn lasting_findings(report: &Value) -> BTreeSet<(String, String)> {
+fn final_state_findings(report: &Value) -> BTreeSet<(String, String)> {
     each(&report["findings"])
-        .filter(|own| {
-            own["severity"] != "Note" && own["code"] != "Rejected" && own["code"] != "RemovesAllEndpoints"
+        .filter(|candidate| {
+            candidate["severity"] != "Note"
+                && candidate["code"] != "Rejected"
+                && candidate["code"] != "RemovesAllEndpoints"
         })
-        .map(|own| (text(&own["name"]), text(&own["code"])))
+        .map(|candidate| (text(&candidate["name"]), text(&candidate["code"])))
         .collect()
 }
 
@@ -237,7 +243,9 @@ async fn compare(edits: Vec<Edit>) {
             assert_eq!(output.success, notes("would be rejected") == 0, "{output:?} {steps:?}");
         }
         let after = allocations(&client).await;
-        let allocated = writes.iter().filter(|own| own["kind"] == "IPAddress" || own["kind"] == "NodePort");
+        let allocated = writes
+            .iter()
+            .filter(|candidate| candidate["kind"] == "IPAddress" || candidate["kind"] == "NodePort");
         assert_eq!(allocated.count(), after.difference(&before).count(), "{steps:?}");
         assert_eq!(notes("releases"), before.difference(&after).count(), "{steps:?}");
 
@@ -245,10 +253,10 @@ async fn compare(edits: Vec<Edit>) {
             apply(&mut endpoints, write);
         }
         retired.extend(edit.retired_node);
-        let actual = async || census(&ready_endpoints(&client).await, &retired);
-        until_equal(census(&endpoints, &retired), actual).await;
+        let actual = async || count_endpoints(&ready_endpoints(&client).await, &retired);
+        until_equal(count_endpoints(&endpoints, &retired), actual).await;
     }
-    let checked = async || lasting_findings(&report(&lab, &["check".to_owned()]).await);
-    until_equal(lasting_findings(&simulation), checked).await;
+    let checked = async || final_state_findings(&report(&lab, &["check".to_owned()]).await);
+    until_equal(final_state_findings(&simulation), checked).await;
     lab.server.stop().await.unwrap();
 }

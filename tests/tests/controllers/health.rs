@@ -104,10 +104,10 @@ fn slice(server: &ApiServer, name: &str, check: &str, hosts: &[u8]) -> Value {
 }
 
 /// Waits until the endpoints match `expected`, which has a `+` for each ready endpoint and a `-` for each unready one. Returns the slice.
-async fn until(server: &ApiServer, name: &str, expected: &str) -> Value {
+async fn until_readiness(server: &ApiServer, name: &str, expected: &str) -> Value {
     let sign = |endpoint: &Value| if endpoint["conditions"]["ready"] == false { '-' } else { '+' };
-    let holds = |slice: &Value| each(&slice["endpoints"]).map(sign).eq(expected.chars());
-    server.until(expected, &format!("{SLICES}/{name}"), holds).await.unwrap()
+    let has_expected_readiness = |slice: &Value| each(&slice["endpoints"]).map(sign).eq(expected.chars());
+    server.until(expected, &format!("{SLICES}/{name}"), has_expected_readiness).await.unwrap()
 }
 
 /// Waits for an Event with this reason about the object `name`, and returns the messages of all such Events.
@@ -158,12 +158,12 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
     .await;
     let path = apply(&server, "db", HTTP, &[11, 12]).await;
     let run = start(server).await;
-    until(&run.server, "closed", "-").await;
+    until_readiness(&run.server, "closed", "-").await;
 
     second.respond(302);
     first.respond(503);
     assert_eq!(
-        until(&run.server, "db", "-+").await["endpoints"][0]["conditions"],
+        until_readiness(&run.server, "db", "-+").await["endpoints"][0]["conditions"],
         json!({"ready": false, "serving": false})
     );
     assert_eq!(
@@ -178,7 +178,7 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
         "{metrics}"
     );
     apply(&run.server, "db", HTTP, &[11, 12]).await;
-    let marked = until(&run.server, "db", "-+").await;
+    let marked = until_readiness(&run.server, "db", "-+").await;
     let rejected = until_event(&run.server, "forbidden", "HealthCheckAddressNotAllowed").await;
     assert!(
         rejected.len() == 1
@@ -190,31 +190,31 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
 
     let run = start(run.kill().await.unwrap()).await;
     first.until_probed(3).await;
-    assert_eq!(until(&run.server, "db", "-+").await, marked, "a new leader writes nothing");
+    assert_eq!(until_readiness(&run.server, "db", "-+").await, marked, "a new leader writes nothing");
     second.respond(500);
-    let open = until(&run.server, "db", "++").await;
+    let open = until_readiness(&run.server, "db", "++").await;
     assert!(until_event(&run.server, "db", "AllEndpointsUnhealthy").await[0].contains("stay ready"));
     let run = start(run.kill().await.unwrap()).await;
     first.until_probed(3).await;
-    assert_eq!(until(&run.server, "db", "++").await, open, "nor does it while all endpoints fail");
+    assert_eq!(until_readiness(&run.server, "db", "++").await, open, "nor does it while all endpoints fail");
     first.respond(200);
-    until(&run.server, "db", "+-").await;
+    until_readiness(&run.server, "db", "+-").await;
     second.respond(200);
     until_event(&run.server, "db", "EndpointsHealthy").await;
-    until(&run.server, "db", "++").await;
+    until_readiness(&run.server, "db", "++").await;
     run.until_logged(&["give up the ownership", r#"service="db""#, "scheduled recheck"]).await.unwrap();
     second.respond(500);
-    until(&run.server, "db", "+-").await;
+    until_readiness(&run.server, "db", "+-").await;
 
     assert!(!run.output().contains("secret"));
     let server = run.kill().await.unwrap();
     server.send("PATCH", &path, &json!({"metadata": {"annotations": {HEALTH_CHECK: null}}})).await.unwrap();
     let run = start(server).await;
-    until(&run.server, "db", "++").await;
+    until_readiness(&run.server, "db", "++").await;
     assert!(second.0.lock().1.iter().all(|path| path != "/moved"), "a redirect is not followed");
     assert!([node, pod, outside].iter().all(|backend| backend.0.lock().1.is_empty()));
     for (name, readiness) in [("forbidden", "+++"), ("invalid", "+")] {
-        assert_eq!(until(&run.server, name, readiness).await["metadata"]["generation"], 1);
+        assert_eq!(until_readiness(&run.server, name, readiness).await["metadata"]["generation"], 1);
     }
 
     // With a period of one second, the limit of a namespace is 1,000 endpoints. The initial delay keeps these endpoints from being probed.
@@ -229,7 +229,7 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
 /// The scenarios share one server, and each has a Service of its own.
 #[tokio::test]
 #[ignore = "needs root, openssl and KUBEBUILDER_ASSETS"]
-async fn a_health_check_is_never_worse_than_none() {
+async fn health_checks_handle_draining_misconfiguration_and_tls_safely() {
     let run = start(server().await).await;
     let server = &run.server;
     let scenarios = [
@@ -252,7 +252,7 @@ async fn one_of_two_fails(server: &ApiServer, name: &str, host: u8) -> [Backend;
     let backends = [Backend::start(host).await, Backend::start(host + 1).await];
     backends[1].respond(503);
     apply(server, name, HTTP, &[host, host + 1]).await;
-    until(server, name, "+-").await;
+    until_readiness(server, name, "+-").await;
     backends
 }
 
@@ -262,11 +262,11 @@ async fn patch(server: &ApiServer, name: &str, patch: Value) {
 
 async fn draining_the_last_healthy_endpoint_keeps_the_dead_one_out(server: &ApiServer) {
     let [healthy, _dead] = one_of_two_fails(server, "drain", 11).await;
-    let mut endpoints = until(server, "drain", "+-").await["endpoints"].take();
+    let mut endpoints = until_readiness(server, "drain", "+-").await["endpoints"].take();
     endpoints[0]["conditions"]["terminating"] = json!(true);
     patch(server, "drain", json!({"endpoints": endpoints})).await;
     healthy.until_probed(2).await;
-    let slice = until(server, "drain", "--").await;
+    let slice = until_readiness(server, "drain", "--").await;
     assert_eq!(slice["endpoints"][0]["conditions"]["serving"], true);
 }
 
@@ -274,7 +274,7 @@ async fn an_address_that_may_no_longer_be_probed_is_restored(server: &ApiServer)
     let _backends = one_of_two_fails(server, "taken", 21).await;
     let spec = json!({"ports": [{"port": 80}], "externalIPs": ["192.0.2.22"]});
     server.send("POST", SERVICES, &service("taker", &spec)).await.unwrap();
-    let slice = until(server, "taken", "++").await;
+    let slice = until_readiness(server, "taken", "++").await;
     assert_eq!(slice["endpoints"][1]["conditions"], json!({}));
 }
 
@@ -284,9 +284,9 @@ async fn an_invalid_annotation_keeps_the_conditions(server: &ApiServer) {
     patch(server, "typo", annotate(json!("{tcpSocket: {port: api}, timeoutSecond: 1}"))).await;
     let messages = until_event(server, "typo", "InvalidHealthCheck").await;
     assert!(messages[0].contains("192.0.2.32"), "{messages:?}");
-    until(server, "typo", "+-").await;
+    until_readiness(server, "typo", "+-").await;
     patch(server, "typo", annotate(Value::Null)).await;
-    until(server, "typo", "++").await;
+    until_readiness(server, "typo", "++").await;
     let has_no_trace = |slice: &Value| !slice.to_string().contains("endpoint-health-controller");
     let slice = server.until("no trace", &format!("{SLICES}/typo"), has_no_trace).await.unwrap();
     assert_eq!(slice["metadata"]["annotations"], Value::Null);
@@ -308,7 +308,7 @@ async fn a_server_side_apply_succeeds_after_a_recovery(server: &ApiServer) {
     for (code, readiness) in [(503, "+--"), (200, "+++")] {
         backends[1].respond(code);
         backends[2].respond(code);
-        until(server, "helm", readiness).await;
+        until_readiness(server, "helm", readiness).await;
     }
     let is_released = |slice: &Value| slice["metadata"]["annotations"] == json!({HEALTH_CHECK: HTTP});
     server.until("the release of the endpoints", &path, is_released).await.unwrap();
@@ -333,10 +333,10 @@ async fn users_of_endpoints_objects_are_warned(server: &ApiServer) {
     let messages = until_event(server, "legacy", "HealthCheckIneffective").await;
     assert!(messages[0].contains("legacy-mirror") && messages[0].contains("192.0.2.62"), "{messages:?}");
     for kind in ["Service", "Endpoints"] {
-        let is_it = |event: &Value| {
+        let is_expected_event = |event: &Value| {
             event["involvedObject"]["kind"] == kind && event["reason"] == "InvalidHealthCheck"
         };
-        server.until(kind, EVENTS, |list| each(&list["items"]).any(is_it)).await.unwrap();
+        server.until(kind, EVENTS, |list| each(&list["items"]).any(is_expected_event)).await.unwrap();
     }
 }
 
@@ -384,7 +384,7 @@ async fn any_certificate_passes_and_a_tls_failure_is_named(server: &ApiServer) {
         endpoint["conditions"] = json!({"ready": false});
     }
     server.apply(&manifest).await.unwrap();
-    until(server, "tls", "++++-").await;
+    until_readiness(server, "tls", "++++-").await;
     let is_named = |list: &Value| list.to_string().contains("192.0.2.75:8080 (TLS handshake failed)");
     server.until("the TLS failure", EVENTS, is_named).await.unwrap();
 }
@@ -399,7 +399,7 @@ async fn the_host_header_is_the_server_name(server: &ApiServer) {
 
 #[tokio::test]
 #[ignore = "needs root, prlimit and KUBEBUILDER_ASSETS"]
-async fn silent_endpoints_do_not_use_up_the_open_files() {
+async fn unresponsive_endpoints_do_not_exhaust_file_descriptors() {
     let server = server().await;
     // The default route leads to a gateway that does not exist, so each of these probes lasts until its timeout.
     let slow = "{tcpSocket: {port: api}, periodSeconds: 5, timeoutSeconds: 600}";

@@ -46,8 +46,10 @@ async fn start_with_samples() -> ExternalControllers {
         "subsets": [{"addresses": [{"ip": "10.0.0.1"}, {"ip": "10.0.0.2"}], "ports": [{"port": 80}]}]});
     let objects =
         [(SERVICES, service("hello", &hello)), (SERVICES, service("bare", &bare)), (ENDPOINTS, endpoints)];
-    let open = "--authorization-always-allow-paths=/metrics,/readyz";
-    let cluster = ExternalControllers::start(BINARY, Account::Controllers, &objects, &[open]).await.unwrap();
+    let allow_paths_flag = "--authorization-always-allow-paths=/metrics,/readyz";
+    let cluster = ExternalControllers::start(BINARY, Account::Controllers, &objects, &[allow_paths_flag])
+        .await
+        .unwrap();
     // Cause allocation errors by requesting a cluster IP and a node port that are already allocated.
     let hello = cluster.send("GET", &format!("{SERVICES}/hello"), &Value::Null).await.unwrap();
     let services = cluster.server.path("", "services");
@@ -62,9 +64,9 @@ async fn start_with_samples() -> ExternalControllers {
     // Do not count the slice of the Service `kubernetes`, which the API server writes itself.
     let managed =
         |slice: &&Value| slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"].is_string();
-    let two =
+    let has_two_slices =
         |list: &Value| list["items"].as_array().is_some_and(|all| all.iter().filter(managed).count() == 2);
-    cluster.until("two slices", SLICES, two).await.unwrap();
+    cluster.until("two slices", SLICES, has_two_slices).await.unwrap();
     cluster.until_logged(&["wrote slices", "mirroring"]).await.unwrap();
     cluster
 }
@@ -86,8 +88,8 @@ async fn metrics_match_upstream_in_type_labels_and_buckets() {
         }
         // A counter for something that has not happened has no series, so its labels cannot be compared.
         match all.get(&name) {
-            Some(own) if own.agrees(&theirs) => {}
-            own => wrong.push(format!("{name}: {own:?} instead of {theirs:?}")),
+            Some(ours) if ours.agrees(&theirs) => {}
+            ours => wrong.push(format!("{name}: {ours:?} instead of {theirs:?}")),
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

@@ -34,7 +34,7 @@ fn pod(name: &str) -> Value {
         "spec": {"nodeName": name, "containers": [{"name": "c", "image": "x"}]}})
 }
 
-fn selecting(name: &str) -> Value {
+fn service_with_selector(name: &str) -> Value {
     service(name, &json!({"type": "NodePort", "selector": {"app": name}, "ports": [{"port": 80}]}))
 }
 
@@ -69,7 +69,7 @@ async fn until_both_list(cluster: &ExternalControllers, name: &str, wanted: &[&s
 }
 
 #[tokio::test]
-async fn no_dead_address_survives_a_restore_a_deleted_node_or_an_external_name() {
+async fn stale_addresses_are_removed_after_a_restore_a_node_deletion_or_a_change_to_external_name() {
     let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"])
         .await
         .unwrap();
@@ -78,7 +78,7 @@ async fn no_dead_address_survives_a_restore_a_deleted_node_or_an_external_name()
     create(&cluster, SLICES, &restored_slice("web")).await;
     // The pause is part of the test case: it lets the controller reconcile the slice while there is no Service.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    create(&cluster, SERVICES, &selecting("web")).await;
+    create(&cluster, SERVICES, &service_with_selector("web")).await;
     until_both_list(&cluster, "web", &[POD_IP]).await;
 
     cluster.send("DELETE", &format!("{NODES}/web"), &Value::Null).await.unwrap();
@@ -107,7 +107,7 @@ async fn after_a_shuffled_restore_a_fresh_process_has_nothing_to_write() {
     for (n, name) in names.into_iter().enumerate() {
         let custom = |kind: &str, spec: Value| json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
         let (address, port) = (format!("10.96.{}.0", 16 + n), 31000 + 10 * n);
-        let mut service = selecting(name);
+        let mut service = service_with_selector(name);
         service["spec"]["clusterIP"] = json!(address);
         service["spec"]["ports"][0]["nodePort"] = json!(port);
         objects.extend([

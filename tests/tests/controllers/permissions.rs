@@ -57,7 +57,7 @@ async fn exercise_controllers(cluster: &ExternalControllers) {
 }
 
 /// Creates and deletes a ServiceCIDR.
-async fn range(cluster: &ExternalControllers) {
+async fn create_and_delete_service_cidr(cluster: &ExternalControllers) {
     let cidr = json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR",
             "metadata": {"name": "more"}, "spec": {"cidrs": ["10.97.0.0/24"]}});
     cluster.send("POST", SERVICE_CIDRS, &cidr).await.unwrap();
@@ -77,7 +77,7 @@ async fn the_role_allows_exactly_the_requests_of_the_controllers() {
     let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n"}})), (ENDPOINTS, leftover)];
     let cluster = ExternalControllers::start(BINARY, Account::Controllers, &objects, &[]).await.unwrap();
     exercise_controllers(&cluster).await;
-    range(&cluster).await;
+    create_and_delete_service_cidr(&cluster).await;
     cluster.until_requested("update", "leases").await.unwrap();
     for token in [None, Some("a token")] {
         cluster.ask_controllers("/metrics", token).await.unwrap();

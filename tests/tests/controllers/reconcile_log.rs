@@ -12,7 +12,7 @@ use service_tests::servers::{
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const SLICES_ALONE: &str = "--controllers=endpointslice-controller";
+const ONLY_SLICE_CONTROLLER: &str = "--controllers=endpointslice-controller";
 const ID: &str = "service-control-plane.io/reconcile-id";
 
 fn pod(name: &str, node: &str) -> Value {
@@ -27,11 +27,11 @@ fn status(ip: &str, ready: bool) -> Value {
 }
 
 /// Starts controllers, and waits until they have written the slice of a Service with one ready pod.
-async fn start(more: &[&str]) -> ExternalControllers {
+async fn start(extra_flags: &[&str]) -> ExternalControllers {
     let hello = service("hello", &json!({"selector": {"app": "hello"}, "ports": [{"port": 80}]}));
     let objects =
         [("/api/v1/nodes", json!({"metadata": {"name": "n"}})), (PODS, pod("web-1", "n")), (SERVICES, hello)];
-    let arguments = [&["--leader-elect=false"], more].concat();
+    let arguments = [&["--leader-elect=false"], extra_flags].concat();
     let cluster =
         ExternalControllers::start(BINARY, Account::Controllers, &objects, &arguments).await.unwrap();
     set_ready(&cluster, true).await;
@@ -55,8 +55,8 @@ async fn last_write(cluster: &ExternalControllers) -> Line {
 
 #[tokio::test]
 async fn a_reconcile_logs_one_line_with_its_trigger_decision_and_timings() {
-    for form in ["text", "json", "logfmt"] {
-        let cluster = start(&[SLICES_ALONE, "--log-format", form]).await;
+    for log_format in ["text", "json", "logfmt"] {
+        let cluster = start(&[ONLY_SLICE_CONTROLLER, "--log-format", log_format]).await;
         let before = set_ready(&cluster, true).await;
         // A change that affects no endpoint logs no line.
         let note = json!({"metadata": {"annotations": {"a": "b"}}});
@@ -64,7 +64,7 @@ async fn a_reconcile_logs_one_line_with_its_trigger_decision_and_timings() {
         let after = set_ready(&cluster, false).await;
         let line = last_write(&cluster).await;
         let field = |name: &str| line.field(name).unwrap_or_else(|| panic!("{name} is not in {line:?}"));
-        assert_eq!(line.object(), Some(format!("{}/hello", cluster.server.namespace)), "{form}");
+        assert_eq!(line.object(), Some(format!("{}/hello", cluster.server.namespace)), "{log_format}");
         assert_eq!(field("controller"), "endpointslice-controller");
         assert_eq!(field("trigger"), "pod web-1 not ready");
         assert_eq!(field("left"), "web-1 (not ready) at 10.1.0.5 on n");
@@ -82,7 +82,7 @@ async fn a_reconcile_logs_one_line_with_its_trigger_decision_and_timings() {
 
 #[tokio::test]
 async fn an_event_carries_the_id_of_its_reconcile() {
-    let cluster = start(&[SLICES_ALONE]).await;
+    let cluster = start(&[ONLY_SLICE_CONTROLLER]).await;
     cluster.send("POST", PODS, &pod("lost", "gone")).await.unwrap();
     cluster.send("PATCH", &format!("{PODS}/lost/status"), &status("10.1.0.6", true)).await.unwrap();
     let is_expected_event = |event: &&Value| event["reason"] == "FailedToUpdateEndpointSlices";
@@ -117,7 +117,7 @@ pub(crate) fn logs(log: &str, arguments: &[&str]) -> (String, String) {
 
 #[tokio::test]
 async fn the_log_explains_why_an_endpoint_was_removed() {
-    let cluster = start(&[SLICES_ALONE, "--v=4"]).await;
+    let cluster = start(&[ONLY_SLICE_CONTROLLER, "--v=4"]).await;
     let changes = [
         (json!({"ports": [{"port": 80, "targetPort": 8080}]}), "ports 80/TCP -> 8080/TCP"),
         (json!({"ports": [{"port": 80, "targetPort": "typo"}]}), "the slice has no port (was 8080/TCP)"),
@@ -147,7 +147,7 @@ async fn the_log_explains_why_an_endpoint_was_removed() {
 
 #[tokio::test]
 async fn the_default_log_follows_a_pod_through_a_rollout() {
-    let cluster = start(&[SLICES_ALONE]).await;
+    let cluster = start(&[ONLY_SLICE_CONTROLLER]).await;
     cluster.until_logged(&[r#"endpoints="1 of 1 ready" joined="web-1 at 10.1.0.5 on n""#]).await.unwrap();
     cluster.send("POST", PODS, &pod("web-2", "n")).await.unwrap();
     let finalizers = |list: Value| json!({"metadata": {"finalizers": list}});
@@ -227,16 +227,16 @@ async fn the_default_log_follows_a_pod_through_a_rollout() {
 
 #[tokio::test]
 async fn logs_shows_what_happened_to_an_object() {
-    let cluster = start(&[SLICES_ALONE, "--log-format", "logfmt"]).await;
+    let cluster = start(&[ONLY_SLICE_CONTROLLER, "--log-format", "logfmt"]).await;
     let other = service("other", &json!({"selector": {"app": "other"}, "ports": [{"port": 80}]}));
     cluster.send("POST", SERVICES, &other).await.unwrap();
     set_ready(&cluster, false).await;
     cluster.until_logged(&["no longer ready"]).await.unwrap();
     cluster.until_logged(&["service=other"]).await.unwrap();
     let log = format!("{}thread 'main' panicked: no line\n", cluster.output());
-    let here = |name: &str| format!("{}/{name}", cluster.server.namespace);
-    let (hello, other) = (here("hello"), here("other"));
-    let (shown, said) = logs(&log, &["--object", &hello, "--since", "1h"]);
+    let qualified_name = |name: &str| format!("{}/{name}", cluster.server.namespace);
+    let (hello, other) = (qualified_name("hello"), qualified_name("other"));
+    let (shown, message_text) = logs(&log, &["--object", &hello, "--since", "1h"]);
     let wrote = format!("{hello} wrote slices: 1 endpoint no longer ready; 1 slice updated");
     assert!(shown.contains(&wrote), "{shown}");
     assert!(shown.contains("because: pod web-1 not ready; endpoints: 0 of 1 ready"), "{shown}");
@@ -246,11 +246,11 @@ async fn logs_shows_what_happened_to_an_object() {
     assert!(timeline.contains("\nweb-1 ") && timeline.contains("no ready endpoint"), "{timeline}");
     assert!(!shown.contains(&other), "{shown}");
     assert!(!shown.contains("panicked"), "it is about no object: {shown}");
-    assert!(said.contains("skipped 1 unrecognized line"), "{said}");
-    let (shown, said) = logs(&log, &["--since", "1h"]);
+    assert!(message_text.contains("skipped 1 unrecognized line"), "{message_text}");
+    let (shown, message_text) = logs(&log, &["--since", "1h"]);
     assert!(shown.ends_with("thread 'main' panicked: no line\n"), "nothing is lost: {shown}");
-    assert!(said.contains("passed through 1 unrecognized line"), "{said}");
-    let (shown, _) = logs(&log, &["--object", &here("web-1"), "-o", "json"]);
+    assert!(message_text.contains("passed through 1 unrecognized line"), "{message_text}");
+    let (shown, _) = logs(&log, &["--object", &qualified_name("web-1"), "-o", "json"]);
     let shown: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(shown.iter().any(|line| line["fields"]["trigger"] == "pod web-1 not ready"), "{shown:?}");
     let (all, _) = logs(&log, &["-o", "json"]);
@@ -279,16 +279,18 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
     let server = ["--controllers=none", "--allocation=reconcile"];
     let controllers = "--controllers=service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,\
         node-port-range-controller,service-pool-controller";
-    let more = ["--leader-elect=false", controllers];
+    let extra_flags = ["--leader-elect=false", controllers];
     let server = ApiServer::lab(BINARY, &server).await.unwrap();
-    let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &more).await.unwrap();
+    let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &extra_flags).await.unwrap();
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
     cluster.send("POST", SERVICES, &web).await.unwrap();
     let path = format!("{SERVICES}/web");
     let has_port = |s: &Value| s["spec"]["ports"][0]["nodePort"].is_number();
-    let given = cluster.until("its values", &path, has_port).await.unwrap();
-    let (ip, port) =
-        (given["spec"]["clusterIP"].as_str().unwrap(), given["spec"]["ports"][0]["nodePort"].to_string());
+    let allocated = cluster.until("its values", &path, has_port).await.unwrap();
+    let (ip, port) = (
+        allocated["spec"]["clusterIP"].as_str().unwrap(),
+        allocated["spec"]["ports"][0]["nodePort"].to_string(),
+    );
     cluster.until_logged(&["wrote addresses and ports", &port]).await.unwrap();
     cluster.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
     cluster.until_logged(&["wrote", &format!("released {port}")]).await.unwrap();
@@ -343,10 +345,10 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
 #[tokio::test]
 async fn an_allocation_event_carries_the_id_of_its_reconcile() {
     let server = ["--controllers=none", "--allocation=reconcile"];
-    let more =
+    let extra_flags =
         ["--leader-elect=false", "--controllers=service-allocation-controller,node-port-range-controller"];
     let server = ApiServer::lab(BINARY, &server).await.unwrap();
-    let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &more).await.unwrap();
+    let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &extra_flags).await.unwrap();
     let excluded = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange", "metadata": {"name": "none"},
         "spec": {"firstPort": 30000, "lastPort": 32767, "role": "Excluded"}});
     let ranges = "/apis/service-control-plane.io/v1alpha1/nodeportranges";
@@ -370,26 +372,26 @@ async fn an_allocation_event_carries_the_id_of_its_reconcile() {
 
 #[tokio::test]
 async fn the_level_of_one_controller_is_changed_while_it_runs() {
-    let open = "--authorization-always-allow-paths=/debug/*,/readyz";
+    let allow_paths_flag = "--authorization-always-allow-paths=/debug/*,/readyz";
     let both = "--controllers=endpointslice-controller,endpoints-controller";
-    let cluster = start(&[open, both]).await;
+    let cluster = start(&[allow_paths_flag, both]).await;
     cluster.send("POST", PODS, &pod("waits", "n")).await.unwrap();
-    let own = "/debug/levels/endpointslice-controller";
-    let (code, said) = cluster.ask_controllers_to("PUT", own, "4", None).await.unwrap();
-    assert_eq!((code, said.as_str()), (200, "endpointslice-controller logs at 4\n"));
+    let level_path = "/debug/levels/endpointslice-controller";
+    let (code, message_text) = cluster.ask_controllers_to("PUT", level_path, "4", None).await.unwrap();
+    assert_eq!((code, message_text.as_str()), (200, "endpointslice-controller logs at 4\n"));
     let levels = cluster.ask_controllers("/debug/levels", None).await.unwrap();
     assert_eq!(levels, (200, r#"{"controllers":{"endpointslice-controller":4},"v":0}"#.to_owned()));
     set_ready(&cluster, false).await;
     cluster.until_logged(&["DEBUG", "waits is left out"]).await.unwrap();
     cluster.until_logged(&["wrote slices", "no longer ready"]).await.unwrap();
-    let of_others = |line: &str| {
+    let is_other_debug_line = |line: &str| {
         line.contains("DEBUG")
             && !line.contains("waits is left out")
             && !line.contains("endpointslice-controller")
     };
-    assert_eq!(cluster.output().lines().find(|line| of_others(line)), None);
-    let (code, said) = cluster.ask_controllers_to("DELETE", own, "", None).await.unwrap();
-    assert_eq!((code, said.as_str()), (200, "endpointslice-controller logs at the global level\n"));
+    assert_eq!(cluster.output().lines().find(|line| is_other_debug_line(line)), None);
+    let (code, message_text) = cluster.ask_controllers_to("DELETE", level_path, "", None).await.unwrap();
+    assert_eq!((code, message_text.as_str()), (200, "endpointslice-controller logs at the global level\n"));
     let before = cluster.output().matches("DEBUG").count();
     set_ready(&cluster, true).await;
     cluster.until_logged(&["now ready"]).await.unwrap();

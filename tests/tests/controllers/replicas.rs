@@ -16,13 +16,13 @@ const POLL: Duration = Duration::from_millis(20);
 /// The node that the pods are on.
 const NODE: &str = "scm-test-replicas";
 
-async fn replica(server: &ApiServer, dir: &Path, name: &str, more: &[&str]) -> Process {
+async fn replica(server: &ApiServer, dir: &Path, name: &str, extra_flags: &[&str]) -> Process {
     let mut command = Command::new(BINARY);
     command.args(["run", "--leader-elect-lease-duration=9s", "--leader-elect-renew-deadline=7s"]);
     command.args(["--leader-elect-retry-period=500ms", "--max-endpoints-per-slice=1"]);
     command.args(["--controllers=endpointslice-controller"]);
     command.arg(format!("--leader-elect-resource-namespace={}", server.namespace));
-    command.args(more).arg("--kubeconfig").arg(dir.join("kubeconfig"));
+    command.args(extra_flags).arg("--kubeconfig").arg(dir.join("kubeconfig"));
     start_controllers(command, &dir.join(name)).await.unwrap()
 }
 
@@ -35,7 +35,7 @@ async fn holder(server: &ApiServer) -> String {
     if code == 200 { text(&lease["spec"], "holderIdentity") } else { String::new() }
 }
 
-async fn pods(server: &ApiServer) {
+async fn create_ready_pods(server: &ApiServer) {
     let pods = server.path("", "pods");
     for number in 0..POD_COUNT {
         let name = format!("p{number}");
@@ -51,7 +51,7 @@ async fn pods(server: &ApiServer) {
 }
 
 /// Waits until there are at least `at_least` slices, and returns their names and resource versions.
-async fn slices(server: &ApiServer, at_least: usize) -> Vec<(String, String)> {
+async fn wait_for_slices(server: &ApiServer, at_least: usize) -> Vec<(String, String)> {
     loop {
         let (_, list) = server.client.get(&server.path("discovery.k8s.io/v1", SLICES)).await.unwrap();
         let items = list["items"].as_array().cloned().unwrap_or_default();
@@ -69,7 +69,7 @@ async fn a_paused_leader_does_not_write_after_it_resumes() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("kubeconfig"), server.kubeconfig()).unwrap();
     server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": NODE}})).await.unwrap();
-    pods(&server).await;
+    create_ready_pods(&server).await;
     // The low rate limit ensures that this leader still has pending writes when it is paused.
     let stale = replica(&server, dir.path(), "stale", &["--kube-api-qps=20", "--kube-api-burst=20"]).await;
     while holder(&server).await.is_empty() {
@@ -79,21 +79,21 @@ async fn a_paused_leader_does_not_write_after_it_resumes() {
     let next = replica(&server, dir.path(), "next", &[]).await;
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
     assert_eq!(server.client.call("POST", &server.path("", "services"), &web).await.unwrap().0, 201);
-    assert!(slices(&server, 1).await.len() < POD_COUNT, "there is nothing left to write");
+    assert!(wait_for_slices(&server, 1).await.len() < POD_COUNT, "there is nothing left to write");
     stale.signal("STOP").await.unwrap();
     while holder(&server).await == first {
         sleep(POLL).await;
     }
-    let created = slices(&server, POD_COUNT).await;
+    let created = wait_for_slices(&server, POD_COUNT).await;
     assert_eq!(created.len(), POD_COUNT, "the next leader creates the missing slices");
     stale.signal("CONT").await.unwrap();
     let (status, output) = stale.ended().await.unwrap();
     assert!(!status.success());
-    assert_eq!(slices(&server, POD_COUNT).await, created, "{output}");
+    assert_eq!(wait_for_slices(&server, POD_COUNT).await, created, "{output}");
     assert!(output.contains("this process did not run"), "{output}");
     assert!(output.contains("pending writes are left to the next leader"), "{output}");
-    let waits = next.output();
-    assert!(waits.contains("another replica leads") && waits.contains(&first), "{waits}");
+    let standby_log = next.output();
+    assert!(standby_log.contains("another replica leads") && standby_log.contains(&first), "{standby_log}");
     next.terminate().await.unwrap();
     server.stop().await.unwrap();
 }

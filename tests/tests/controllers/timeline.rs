@@ -19,7 +19,7 @@ use tokio::time::sleep;
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ARGUMENTS: [&str; 2] = ["--leader-elect=false", "--controllers=endpointslice-controller"];
 /// A pause that is longer than the time resolution of a timeline.
-const MOMENT: Duration = Duration::from_millis(3);
+const SAMPLE_PAUSE: Duration = Duration::from_millis(3);
 
 async fn server_with_service() -> ApiServer {
     let server = ApiServer::start(BINARY).await.unwrap();
@@ -117,9 +117,9 @@ async fn sample(controllers: &ExternalControllers) -> Option<(Millis, BTreeMap<S
     let (version, states) = read_slice(&controllers.server).await;
     let log = controllers.output();
     let is_logged = log.contains(&format!("->{version}\"")) || log.contains(&format!("newest={version}\n"));
-    sleep(MOMENT).await;
+    sleep(SAMPLE_PAUSE).await;
     let at = Timestamp::now().as_millisecond();
-    sleep(MOMENT).await;
+    sleep(SAMPLE_PAUSE).await;
     (is_logged && read_slice(&controllers.server).await.0 == version).then_some((at, states))
 }
 

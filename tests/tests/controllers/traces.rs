@@ -63,7 +63,7 @@ fn spans(received: &mut mpsc::UnboundedReceiver<ExportTraceServiceRequest>) -> V
     spans
 }
 
-fn number(bytes: &[u8]) -> String {
+fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
         text
@@ -95,25 +95,30 @@ async fn trace(rate: u32) -> (String, Vec<Span>) {
 async fn a_reconcile_is_traced_with_the_id_of_its_log_line() {
     let (log, spans) = trace(1_000_000).await;
     let by_name: BTreeMap<&str, &Span> = spans.iter().map(|span| (span.name.as_str(), span)).collect();
-    let whole = by_name["reconcile"];
-    let id = number(&whole.trace_id);
+    let root_span = by_name["reconcile"];
+    let id = to_hex(&root_span.trace_id);
     assert!(log.contains(&format!("id={}", &id[16..])), "{id} is not in {log}");
     assert_eq!(id[..16], "0".repeat(16));
-    assert!(whole.parent_span_id.is_empty());
+    assert!(root_span.parent_span_id.is_empty());
     for name in ["plan", "write", "create endpointslices"] {
         let part = by_name[name];
-        assert_eq!((&part.trace_id, &part.parent_span_id), (&whole.trace_id, &whole.span_id), "{name}");
-        assert!(part.start_time_unix_nano >= whole.start_time_unix_nano, "{name}");
-        assert!(part.end_time_unix_nano <= whole.end_time_unix_nano, "{name}");
+        assert_eq!(
+            (&part.trace_id, &part.parent_span_id),
+            (&root_span.trace_id, &root_span.span_id),
+            "{name}"
+        );
+        assert!(part.start_time_unix_nano >= root_span.start_time_unix_nano, "{name}");
+        assert!(part.end_time_unix_nano <= root_span.end_time_unix_nano, "{name}");
     }
-    let about: BTreeMap<String, String> = whole
+    let span_attributes: BTreeMap<String, String> = root_span
         .attributes
         .iter()
         .map(|attribute| (attribute.key.clone(), format!("{:?}", attribute.value)))
         .collect();
     assert!(
-        about["controller"].contains("endpointslice-controller") && about["trigger"].contains("start"),
-        "{about:?}"
+        span_attributes["controller"].contains("endpointslice-controller")
+            && span_attributes["trigger"].contains("start"),
+        "{span_attributes:?}"
     );
 }
 

@@ -30,12 +30,12 @@ fn binary() -> PathBuf {
         .map_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_control-plane-under-test")), PathBuf::from)
 }
 
-fn conformance() -> PathBuf {
+fn conformance_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance")
 }
 
 fn intended() -> Intended {
-    let file = conformance().join("../tests/lab/differing-steps.yaml");
+    let file = conformance_dir().join("../tests/lab/differing-steps.yaml");
     serde_saphyr::from_str(&std::fs::read_to_string(file).unwrap()).unwrap()
 }
 
@@ -47,7 +47,7 @@ fn cases(folder: &str) -> Vec<Case> {
         intended.apply(&mut case).unwrap();
         serde_json::from_value(case).unwrap()
     };
-    let mut cases: Vec<Case> = std::fs::read_dir(conformance().join(folder)).unwrap().map(load).collect();
+    let mut cases: Vec<Case> = std::fs::read_dir(conformance_dir().join(folder)).unwrap().map(load).collect();
     cases.sort_by(|one, other| one.name.cmp(&other.name));
     cases
 }
@@ -63,8 +63,9 @@ fn selected(folder: &str) -> Vec<Case> {
 
 async fn assert_pass(mut cases: Vec<Case>, concurrency: usize, assets: Option<&Path>, encoding: ContentType) {
     if assets.is_some() {
-        let collects = |case: &Case| case.controllers.iter().any(|name| name == GARBAGE_COLLECTOR);
-        for case in cases.extract_if(.., |case| collects(case)) {
+        let needs_garbage_collector =
+            |case: &Case| case.controllers.iter().any(|name| name == GARBAGE_COLLECTOR);
+        for case in cases.extract_if(.., |case| needs_garbage_collector(case)) {
             println!("{} needs a garbage collector and runs only on the lab", case.name);
         }
     }
@@ -89,9 +90,10 @@ async fn assert_pass(mut cases: Vec<Case>, concurrency: usize, assets: Option<&P
 
 #[test]
 fn each_known_failure_exists_and_states_our_response() {
-    let known =
-        known_failures::parse(&std::fs::read_to_string(conformance().join("known-failures.txt")).unwrap())
-            .unwrap();
+    let known = known_failures::parse(
+        &std::fs::read_to_string(conformance_dir().join("known-failures.txt")).unwrap(),
+    )
+    .unwrap();
     assert_eq!(known.keys().collect::<Vec<_>>(), intended().0.keys().collect::<Vec<_>>());
     let all = [cases("api"), cases("controllers")].concat();
     assert_eq!(all.iter().filter(|case| known.contains_key(&case.name)).count(), known.len());

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// How long the server may take to notice that the disk has space again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -101,13 +101,13 @@ async fn write(client: &Client, name: &str, size: usize) -> HttpResponse {
     let text: String =
         StdRng::from_rng(&mut rand::rng()).sample_iter(Alphanumeric).take(size).map(char::from).collect();
     let body = json!({"metadata": {"name": name}, "data": {"a": text}}).to_string();
-    let mut post = request("POST", MAPS, Bytes::from(body)).unwrap();
+    let mut post = request("POST", CONFIG_MAPS, Bytes::from(body)).unwrap();
     post.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
     client.send(post).await.unwrap()
 }
 
 async fn names(client: &Client) -> Vec<String> {
-    let (code, list) = client.get(MAPS).await.unwrap();
+    let (code, list) = client.get(CONFIG_MAPS).await.unwrap();
     assert_eq!(code, 200, "{list}");
     let items = list["items"].as_array().unwrap();
     items.iter().map(|item| item["metadata"]["name"].as_str().unwrap().to_owned()).collect()

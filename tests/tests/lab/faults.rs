@@ -19,7 +19,7 @@ const CIDRS: [&str; 1] = ["10.96.0.0/16"];
 const PORTS: &str = "30000-32767";
 
 /// Runs the binary, asserts that it fails with a single error line, and returns that line.
-async fn fails(arguments: &[&str]) -> String {
+async fn expect_error_line(arguments: &[&str]) -> String {
     let mut command = Command::new(BINARY);
     service_tests::servers::process::clear_settings(&mut command);
     command.args(arguments).args(["--v", "0"]).stdin(Stdio::null()).kill_on_drop(true);
@@ -57,15 +57,15 @@ async fn the_final_error_is_json_with_the_json_log_format() {
 async fn startup_fails_if_the_port_is_in_use() {
     let taken = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
-    let stderr = fails(&["lab", "--secure-port", &port, "--controllers", "none"]).await;
+    let stderr = expect_error_line(&["lab", "--secure-port", &port, "--controllers", "none"]).await;
     assert!(stderr.contains(&port) && stderr.contains("--secure-port"), "{stderr}");
 }
 
 #[tokio::test]
 async fn startup_fails_with_a_missing_token_file_or_an_invalid_token() {
-    let stderr = fails(&["lab", "--secure-port", "0", "--token-file", "/nowhere/token"]).await;
+    let stderr = expect_error_line(&["lab", "--secure-port", "0", "--token-file", "/nowhere/token"]).await;
     assert!(stderr.contains("--token-file /nowhere/token"), "{stderr}");
-    let stderr = fails(&["lab", "--secure-port", "0", "--token", "a b c d"]).await;
+    let stderr = expect_error_line(&["lab", "--secure-port", "0", "--token", "a b c d"]).await;
     assert!(stderr.contains("token"), "{stderr}");
 }
 
@@ -73,7 +73,8 @@ async fn startup_fails_with_a_missing_token_file_or_an_invalid_token() {
 async fn startup_fails_if_the_data_directory_is_in_use() {
     let lab = Lab::start_on_disk(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     let dir = lab.data_dir().unwrap().to_str().unwrap().to_owned();
-    let stderr = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", &dir]).await;
+    let stderr =
+        expect_error_line(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", &dir]).await;
     assert!(stderr.contains(&dir), "{stderr}");
     assert_eq!(lab.create("still", &json!({"ports": [{"port": 80}]})).await.unwrap().0, 201);
     lab.stop().await.unwrap();
@@ -83,18 +84,20 @@ async fn startup_fails_if_the_data_directory_is_in_use() {
 async fn startup_fails_if_the_data_directory_is_not_a_directory() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for path in [file.path().to_str().unwrap(), "/dev/null/nothing"] {
-        let stderr = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path]).await;
+        let stderr =
+            expect_error_line(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path])
+                .await;
         assert!(stderr.contains(path), "{stderr}");
     }
 }
 
 /// Returns the path and content of every file under a directory.
-fn content(dir: &Path) -> Vec<(String, Vec<u8>)> {
+fn file_contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(content(&path));
+            found.extend(file_contents(&path));
         } else {
             found.push((path.display().to_string(), std::fs::read(&path).unwrap()));
         }
@@ -120,18 +123,19 @@ async fn startup_fails_on_a_corrupt_data_directory_and_leaves_it_unchanged() {
     let status = Command::new("cp").arg("-r").arg(&dir).arg(copy.path().join("data")).status().await.unwrap();
     assert!(status.success());
     let damaged = copy.path().join("data");
-    for (path, text) in content(&damaged)
+    for (path, text) in file_contents(&damaged)
         .into_iter()
         .filter(|(path, text)| !path.contains("ca.") && !path.ends_with("kubeconfig") && text.len() > 64)
     {
         let noise: Vec<u8> = text.iter().map(|byte| byte ^ 0x5a).collect();
         std::fs::write(path, noise).unwrap();
     }
-    let before = content(&damaged);
+    let before = file_contents(&damaged);
     let path = damaged.to_str().unwrap();
-    let stderr = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path]).await;
+    let stderr =
+        expect_error_line(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path]).await;
     assert!(stderr.contains(path), "{stderr}");
-    let (before, after): (Vec<_>, Vec<_>) = (before, content(&damaged));
+    let (before, after): (Vec<_>, Vec<_>) = (before, file_contents(&damaged));
     for file in before.iter().filter(|(path, _)| !path.ends_with("/lock")) {
         assert!(after.contains(file), "{} was changed by a start that failed", file.0);
     }
@@ -139,16 +143,23 @@ async fn startup_fails_on_a_corrupt_data_directory_and_leaves_it_unchanged() {
 
 #[tokio::test]
 async fn run_fails_with_a_missing_kubeconfig_or_rejected_credentials() {
-    let stderr = fails(&["run", "--secure-port", "0", "--kubeconfig", "/nowhere/kubeconfig"]).await;
+    let stderr =
+        expect_error_line(&["run", "--secure-port", "0", "--kubeconfig", "/nowhere/kubeconfig"]).await;
     assert!(stderr.contains("kubeconfig /nowhere/kubeconfig"), "{stderr}");
     let lab = Lab::start(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     let wrong = kubeconfig_text(&lab.server.target.url()).replace(TOKEN, "another-token");
     std::fs::write(&file, wrong).unwrap();
-    let stderr =
-        fails(&["run", "--secure-port", "0", "--leader-elect=false", "--kubeconfig", file.to_str().unwrap()])
-            .await;
+    let stderr = expect_error_line(&[
+        "run",
+        "--secure-port",
+        "0",
+        "--leader-elect=false",
+        "--kubeconfig",
+        file.to_str().unwrap(),
+    ])
+    .await;
     assert!(stderr.contains("rejected the credentials"), "{stderr}");
     lab.stop().await.unwrap();
 }
@@ -192,7 +203,8 @@ async fn run_fails_with_an_invalid_kubeconfig() {
     ] {
         std::fs::write(&file, text).unwrap();
         let stderr =
-            fails(&["run", "--secure-port", "0", "--leader-elect=false", "--kubeconfig", path]).await;
+            expect_error_line(&["run", "--secure-port", "0", "--leader-elect=false", "--kubeconfig", path])
+                .await;
         assert!(stderr.contains(&part), "{stderr}");
     }
 }
@@ -204,7 +216,7 @@ async fn rejected_requests_change_nothing() {
     lab.create("there", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}))
         .await
         .unwrap();
-    let before = everything(&lab).await;
+    let before = services_and_addresses(&lab).await;
     let big = json!({"metadata": {"name": "big", "annotations": {"a": "x".repeat(4 << 20)}}, "spec": {"ports": [{"port": 80}]}});
     let ok = service("a", &json!({"ports": [{"port": 80}]})).to_string();
     let deep = format!("{}1{}", "[".repeat(100_000), "]".repeat(100_000));
@@ -258,12 +270,12 @@ async fn rejected_requests_change_nothing() {
     }
     let (code, status) = lab.client.call("POST", SERVICES, &big).await.unwrap();
     assert_eq!((code, &status["reason"]), (413, &json!("RequestEntityTooLarge")), "{status}");
-    assert_eq!(everything(&lab).await, before);
+    assert_eq!(services_and_addresses(&lab).await, before);
     lab.stop().await.unwrap();
 }
 
 /// Returns the lists of all Services and IPAddresses, which include the store's revision.
-async fn everything(lab: &Lab) -> (Value, Value) {
+async fn services_and_addresses(lab: &Lab) -> (Value, Value) {
     let services = lab.client.get("/api/v1/services").await.unwrap().1;
     let addresses = lab.client.get("/apis/networking.k8s.io/v1/ipaddresses").await.unwrap().1;
     (services, addresses)

@@ -16,20 +16,20 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const LAB: &str = "lab --secure-port=0 --controllers=none";
 
 /// Runs a command that is expected to exit.
-async fn run(dir: &Path, words: &str) -> Output {
+async fn run(dir: &Path, arguments: &str) -> Output {
     let mut command = Command::new(BINARY);
-    clear_settings(&mut command).args(words.split(' ')).current_dir(dir).kill_on_drop(true);
+    clear_settings(&mut command).args(arguments.split(' ')).current_dir(dir).kill_on_drop(true);
     let output = timeout(Duration::from_mins(1), command.output()).await;
-    output.unwrap_or_else(|_| panic!("`{words}` keeps running")).unwrap()
+    output.unwrap_or_else(|_| panic!("`{arguments}` keeps running")).unwrap()
 }
 
 /// Writes `file`, and checks that the command fails with `message` and leaves the file alone.
-async fn assert_kept(dir: &Path, words: &str, file: &str, content: &str, message: &str) {
+async fn assert_kept(dir: &Path, arguments: &str, file: &str, content: &str, message: &str) {
     fs::write(dir.join(file), content).unwrap();
-    let output = run(dir, words).await;
+    let output = run(dir, arguments).await;
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(1) && error.contains(message), "{words}: {error}");
-    assert_eq!(fs::read_to_string(dir.join(file)).unwrap(), content, "{words}");
+    assert!(output.status.code() == Some(1) && error.contains(message), "{arguments}: {error}");
+    assert_eq!(fs::read_to_string(dir.join(file)).unwrap(), content, "{arguments}");
 }
 
 async fn write_kubeconfig(path: &Path) -> Value {
@@ -47,26 +47,32 @@ async fn the_lab_replaces_only_an_empty_file_or_its_own_kubeconfig() {
     let config = dir.path().join("config");
     fs::write(&config, "").unwrap();
     fs::write(dir.path().join("config.new"), "a draft").unwrap();
-    let mut own = write_kubeconfig(&config).await;
+    let mut lab_config = write_kubeconfig(&config).await;
     assert_eq!(fs::read_to_string(dir.path().join("config.new")).unwrap(), "a draft");
 
     // Rewrite the file as `kubectl config set-context --current --namespace` would.
-    own["contexts"][0]["context"]["namespace"] = json!("demo");
-    fs::write(&config, own.to_string()).unwrap();
+    lab_config["contexts"][0]["context"]["namespace"] = json!("demo");
+    fs::write(&config, lab_config.to_string()).unwrap();
     let link = dir.path().join("link");
     symlink(&config, &link).unwrap();
     write_kubeconfig(&link).await;
     assert!(link.is_symlink());
 
-    let mut merged = own.clone();
+    let mut merged = lab_config.clone();
     merged["users"].as_array_mut().unwrap().push(json!({"name": "prod", "user": {"token": "secret"}}));
-    let mut namesake = own;
-    namesake["clusters"][0]["cluster"] = json!({"server": "https://lab.example"});
-    for content in [merged.to_string(), namesake.to_string(), "notes: [".to_owned()] {
+    let mut foreign_config = lab_config;
+    foreign_config["clusters"][0]["cluster"] = json!({"server": "https://lab.example"});
+    for content in [merged.to_string(), foreign_config.to_string(), "notes: [".to_owned()] {
         for name in ["config", "link"] {
-            let words = format!("{LAB} --data-dir=data --kubeconfig-out={name}");
-            assert_kept(dir.path(), &words, "config", &content, "choose another file with --kubeconfig-out")
-                .await;
+            let arguments = format!("{LAB} --data-dir=data --kubeconfig-out={name}");
+            assert_kept(
+                dir.path(),
+                &arguments,
+                "config",
+                &content,
+                "choose another file with --kubeconfig-out",
+            )
+            .await;
         }
     }
     assert!(!dir.path().join("data").exists());
@@ -78,11 +84,11 @@ async fn a_directory_of_other_files_is_not_taken_for_a_data_directory() {
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, fs::Permissions::from_mode(0o755)).unwrap();
-    let words = format!("{LAB} --data-dir=data");
-    assert_kept(dir.path(), &words, "data/lock", "held by a backup", "lock").await;
+    let arguments = format!("{LAB} --data-dir=data");
+    assert_kept(dir.path(), &arguments, "data/lock", "held by a backup", "lock").await;
     fs::write(data.join("notes.txt"), "mine").unwrap();
     for lock in ["", "4711\n"] {
-        assert_kept(dir.path(), &words, "data/lock", lock, "notes.txt").await;
+        assert_kept(dir.path(), &arguments, "data/lock", lock, "notes.txt").await;
     }
     assert_eq!(data.metadata().unwrap().permissions().mode() & 0o777, 0o755);
 }
@@ -91,19 +97,19 @@ async fn a_directory_of_other_files_is_not_taken_for_a_data_directory() {
 async fn generated_files_replace_only_their_earlier_versions() {
     let dir = tempfile::tempdir().unwrap();
     let proxy = "proxy --hostname-override=node-1 --write-config-to=proxy.yaml";
-    for words in ["man", "man", proxy, &format!("{proxy} --masquerade-all")] {
-        let output = run(dir.path(), words).await;
-        assert!(output.status.success(), "{words}: {output:?}");
+    for arguments in ["man", "man", proxy, &format!("{proxy} --masquerade-all")] {
+        let output = run(dir.path(), arguments).await;
+        assert!(output.status.success(), "{arguments}: {output:?}");
     }
     assert!(fs::read_to_string(dir.path().join("proxy.yaml")).unwrap().contains("masqueradeAll: true"));
-    for (words, file) in [("man", "service-controller-manager-lab.1"), (proxy, "proxy.yaml")] {
-        assert_kept(dir.path(), words, file, "mode: nftables # mine\n", "did not write it").await;
+    for (arguments, file) in [("man", "service-controller-manager-lab.1"), (proxy, "proxy.yaml")] {
+        assert_kept(dir.path(), arguments, file, "mode: nftables # mine\n", "did not write it").await;
     }
 }
 
 /// Starts a lab through `env`, whose `option` sets how the lab handles SIGHUP. Then sends SIGHUP to the lab.
 #[cfg(target_os = "linux")]
-async fn hung_up(option: &str) -> service_tests::servers::launch::Server {
+async fn start_and_send_sighup(option: &str) -> service_tests::servers::launch::Server {
     use service_tests::{case::ServerOptions, servers::launch::Launcher};
 
     let lab =
@@ -117,14 +123,14 @@ async fn hung_up(option: &str) -> service_tests::servers::launch::Server {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn closing_the_terminal_stops_the_lab_cleanly_unless_it_runs_under_nohup() {
-    let lab = hung_up("--default-signal").await;
+    let lab = start_and_send_sighup("--default-signal").await;
     let (status, output) = lab.process.ended().await.unwrap();
     assert!(status.success(), "{status}: {output}");
     let left: Vec<_> =
         fs::read_dir(lab.dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(left, ["server.log"]);
 
-    let lab = hung_up("--ignore-signal").await;
+    let lab = start_and_send_sighup("--ignore-signal").await;
     lab.process.signal("INT").await.unwrap();
     let (_, output) = lab.process.ended().await.unwrap();
     assert!(output.contains("SIGINT") && !output.contains("SIGHUP"), "{output}");

@@ -18,7 +18,7 @@ use service_tests::{
 use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
+const CRD_API: &str = "/apis/service-control-plane.io/v1alpha1";
 
 fn pool(kind: &str, spec: &Value) -> Value {
     json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": "lan"}, "spec": spec})
@@ -149,7 +149,7 @@ async fn a_crd_of_another_project_gets_a_warning_about_its_schema() {
 async fn load_balancer_pools_are_validated_as_their_definition_says() {
     let server = ApiServer::start(BINARY).await.unwrap();
     server.apply(&json!(service_api::crds::load_balancer_definition())).await.unwrap();
-    let pools = format!("{OWN}/loadbalancerpools");
+    let pools = format!("{CRD_API}/loadbalancerpools");
     server.until("the CRD", &pools, |list| list["items"].is_array()).await.unwrap();
     let path = format!("{pools}?fieldValidation=Strict&dryRun=All");
     for (field, value, message) in [
@@ -179,13 +179,13 @@ async fn load_balancer_pools_are_validated_as_their_definition_says() {
 }
 
 #[tokio::test]
-async fn a_plain_lab_names_the_flags_for_workloads_and_pools() {
+async fn a_default_lab_names_the_flags_that_workloads_and_pools_need() {
     let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": {
         "selector": {"matchLabels": {"app": "web"}},
         "template": {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "c", "image": "x"}]}},
     }});
     let deployments = "/apis/apps/v1/namespaces/default/deployments";
-    let pools = format!("{OWN}/loadbalancerpools");
+    let pools = format!("{CRD_API}/loadbalancerpools");
     let lan = pool("LoadBalancerPool", &json!({"addresses": ["192.0.2.0/28"]}));
 
     let plain = start(&[]).await;
@@ -208,7 +208,7 @@ async fn each_allocation_can_be_found_in_the_log() {
         ("servicepools", pool("ServicePool", &json!({"addresses": ["10.96.4.0/24"]}))),
     ];
     for (resource, pool) in pools {
-        create(&lab, &format!("{OWN}/{resource}"), &pool).await;
+        create(&lab, &format!("{CRD_API}/{resource}"), &pool).await;
     }
     let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80, "nodePort": 30080}]});
     create(&lab, &format!("{SERVICES}?dryRun=All"), &service("dry", &spec)).await;

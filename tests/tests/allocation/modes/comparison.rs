@@ -38,7 +38,7 @@ static VALUE: LazyLock<Regex> =
 /// Returns a placeholder for the range or pool from which an address or port was chosen at random.
 ///
 /// Returns `None` for a value outside the upper bands, because a client must have requested that value explicitly.
-fn origin(value: &str) -> Option<&'static str> {
+fn range_placeholder(value: &str) -> Option<&'static str> {
     match pools::Value::parse(value)? {
         pools::Value::Address(IpAddr::V4(address)) => match address.octets()[3] {
             128..=191 => Some("<pool IPv4>"),
@@ -52,9 +52,9 @@ fn origin(value: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns the JSON text with each randomly chosen address or port replaced by the placeholder that `origin` returns for it.
+/// Returns the JSON text with each randomly chosen address or port replaced by the placeholder that `range_placeholder` returns for it.
 fn masked(json: &Value) -> String {
-    let replace = |found: &Captures<'_>| origin(&found[0]).unwrap_or(&found[0]).to_owned();
+    let replace = |found: &Captures<'_>| range_placeholder(&found[0]).unwrap_or(&found[0]).to_owned();
     VALUE.replace_all(&json.to_string(), replace).into_owned()
 }
 
@@ -188,10 +188,10 @@ impl Labs {
         // update turns off `allocateLoadBalancerNodePorts`.
         let needs_values =
             ["clusterIP", "clusterIPs", "healthCheckNodePort", "allocateLoadBalancerNodePorts"];
-        let meets_pending = self.pending.contains(request.name) && needs_values.into_iter().any(sets);
+        let affects_pending = self.pending.contains(request.name) && needs_values.into_iter().any(sets);
         // If a Service needs an address again, it gets its previous address back as long as the controller has not released that address.
-        let meets_release = self.releasing.contains(request.name);
-        !matches!(request.verb, Verb::Create | Verb::Delete) && (meets_pending || meets_release)
+        let affects_releasing = self.releasing.contains(request.name);
+        !matches!(request.verb, Verb::Create | Verb::Delete) && (affects_pending || affects_releasing)
     }
 
     /// Sends a request to both labs, and compares the responses.
@@ -226,7 +226,7 @@ impl Labs {
         let quoted = VALUE.find_iter(status["message"].as_str().unwrap());
         quoted
             .map(|found| found.as_str().to_owned())
-            .any(|value| origin(&value).is_some() && !stored.contains(&value))
+            .any(|value| range_placeholder(&value).is_some() && !stored.contains(&value))
     }
 
     /// Records an accepted write, given the responses of both labs.

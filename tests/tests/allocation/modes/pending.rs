@@ -44,7 +44,7 @@ fn node_port(number: i32) -> Value {
 }
 
 /// The spec of a LoadBalancer Service with a health check node port. If a port argument is 0, that port is allocated automatically.
-fn local(number: i32, health_check: i32) -> Value {
+fn local_load_balancer(number: i32, health_check: i32) -> Value {
     json!({
         "type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": health_check,
         "ports": [{"port": 80, "nodePort": number}],
@@ -56,8 +56,8 @@ fn local(number: i32, health_check: i32) -> Value {
 #[case::excluded_port(node_port(30010), "spec.ports[0].nodePort")]
 #[case::port_of_a_pool(node_port(30008), "spec.ports[0].nodePort")]
 #[case::port_of_a_gateway(node_port(30012), "spec.ports[0].nodePort")]
-#[case::health_check_out_of_range(local(0, 80), "spec.healthCheckNodePort")]
-#[case::health_check_on_its_node_port(local(30001, 30001), "spec.healthCheckNodePort")]
+#[case::health_check_out_of_range(local_load_balancer(0, 80), "spec.healthCheckNodePort")]
+#[case::health_check_on_its_node_port(local_load_balancer(30001, 30001), "spec.healthCheckNodePort")]
 #[case::one_port_for_two_numbers(
     json!({"type": "NodePort", "ports": [
         {"name": "a", "port": 80, "nodePort": 30001}, {"name": "b", "port": 81, "protocol": "UDP", "nodePort": 30001},
@@ -90,7 +90,7 @@ async fn create_is_accepted_although_no_port_is_free() {
         &json!({"metadata": {"name": "all"}, "spec": spec}),
     )
     .await;
-    let service = accept(&lab, Verb::Create, "a", local(0, 0)).await;
+    let service = accept(&lab, Verb::Create, "a", local_load_balancer(0, 0)).await;
     assert_eq!(service["spec"]["ports"][0].get("nodePort"), None);
 }
 
@@ -99,9 +99,9 @@ async fn create_is_accepted_although_no_port_is_free() {
 #[case::recreated(&[(Verb::Delete, json!({})), (Verb::Create, json!({"type": "NodePort"}))])]
 #[case::updated(&[(Verb::Replace, json!({"type": "ExternalName", "externalName": "example.com"}))])]
 #[tokio::test(start_paused = true)]
-async fn create_gets_released_values_whose_records_still_exist(#[case] release: &[(Verb, Value)]) {
+async fn create_can_request_released_values_whose_records_still_exist(#[case] release: &[(Verb, Value)]) {
     let lab = lab(Allocation::Reconcile);
-    let mut spec = local(30001, 30002);
+    let mut spec = local_load_balancer(30001, 30002);
     spec["clusterIP"] = json!("10.96.0.5");
     accept(&lab, Verb::Create, "a", spec.clone()).await;
     // Service `a` holds its address and ports both before and after the controller records them in IPAddress and NodePort objects.
@@ -135,7 +135,7 @@ async fn update_of_a_pending_service_keeps_its_primary_family(
 #[tokio::test]
 async fn update_of_a_pending_service_may_request_only_valid_values() {
     let lab = lab(Allocation::Reconcile);
-    accept(&lab, Verb::Create, "a", local(0, 0)).await;
+    accept(&lab, Verb::Create, "a", local_load_balancer(0, 0)).await;
     for (spec, error) in [
         (json!({"clusterIP": "192.168.7.7"}), "does not match the current range"),
         (json!({"clusterIP": "10.96.0.1"}), "already allocated"),
@@ -166,7 +166,7 @@ async fn apply_pins_a_node_port_that_the_controller_chose() {
 
 /// Release 0.5.0 stored the controller in `managedFields` as the owner of the addresses and ports that it chose.
 #[tokio::test(start_paused = true)]
-async fn apply_does_not_conflict_with_a_stored_entry_of_the_controller() {
+async fn apply_does_not_conflict_with_an_old_managed_fields_entry_of_the_controller() {
     let (lab, path) = (lab(Allocation::Reconcile), format!("{SERVICES}/a"));
     accept(&lab, Verb::Apply, "a", json!({"type": "NodePort"})).await;
     allocate(&lab).await;

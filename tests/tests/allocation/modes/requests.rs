@@ -136,16 +136,15 @@ fn random_spec(rng: &mut StdRng, name: &str) -> Value {
         pick(rng, &["ExternalName", "ClusterIP", "NodePort", "NodePort", "LoadBalancer", "LoadBalancer"]);
     let has_node_ports = matches!(service_type, "NodePort" | "LoadBalancer");
     // A few requests set fields that the type of the Service does not allow.
-    let is_careless = rng.random_bool(0.05);
-    let mut spec =
-        json!({"type": service_type, "ports": random_ports(rng, name, has_node_ports || is_careless)});
+    let sets_forbidden_fields = rng.random_bool(0.05);
+    let mut spec = json!({"type": service_type, "ports": random_ports(rng, name, has_node_ports || sets_forbidden_fields)});
     if service_type == "ExternalName" {
         spec["externalName"] = json!("example.com");
     }
-    if service_type != "ExternalName" || is_careless {
+    if service_type != "ExternalName" || sets_forbidden_fields {
         add_address_fields(rng, &mut spec);
     }
-    if service_type == "LoadBalancer" || is_careless {
+    if service_type == "LoadBalancer" || sets_forbidden_fields {
         spec["externalTrafficPolicy"] = json!(pick(rng, &["Cluster", "Local", "Local"]));
         if rng.random_bool(0.25) {
             spec["healthCheckNodePort"] = json!(random_node_port(rng));

@@ -32,7 +32,7 @@ async fn accept(lab: &Lab, verb: Verb, name: &'static str, spec: Value) {
     assert!(code.is_success(), "{response}");
 }
 
-fn requesting(host: u8) -> Value {
+fn spec_with_fixed_ip_and_port(host: u8) -> Value {
     let ports = json!([{"port": 80, "nodePort": 30000 + u16::from(host)}]);
     json!({"type": "NodePort", "clusterIP": format!("10.96.0.{host}"), "ports": ports})
 }
@@ -50,11 +50,11 @@ async fn holders(lab: &Lab) -> [Vec<String>; 2] {
 }
 
 #[test]
-fn reconcile_mode_releases_the_records_of_a_transaction() {
+fn reconcile_mode_releases_records_that_transaction_mode_created() {
     let directory = tempfile::tempdir().unwrap();
     with_lab(directory.path(), Allocation::Transaction, async |lab| {
         for (name, host) in [("deleted", 2), ("converted", 3), ("kept", 4)] {
-            accept(lab, Verb::Create, name, requesting(host)).await;
+            accept(lab, Verb::Create, name, spec_with_fixed_ip_and_port(host)).await;
         }
     });
     with_lab(directory.path(), Allocation::Reconcile, async |lab| {
@@ -63,16 +63,16 @@ fn reconcile_mode_releases_the_records_of_a_transaction() {
             .await;
         accept(lab, Verb::Patch, "kept", json!({"selector": {"app": "web"}})).await;
         assert_eq!(holders(lab).await, [vec!["kept", "kubernetes"], vec!["kept"]]);
-        accept(lab, Verb::Create, "new", requesting(2)).await;
+        accept(lab, Verb::Create, "new", spec_with_fixed_ip_and_port(2)).await;
     });
 }
 
 #[test]
-fn the_default_mode_finishes_the_work_of_the_controller() {
+fn transaction_mode_finishes_the_pending_work_of_the_controller() {
     let directory = tempfile::tempdir().unwrap();
     with_lab(directory.path(), Allocation::Reconcile, async |lab| {
-        accept(lab, Verb::Create, "deleted", requesting(2)).await;
-        accept(lab, Verb::Create, "kept", requesting(3)).await;
+        accept(lab, Verb::Create, "deleted", spec_with_fixed_ip_and_port(2)).await;
+        accept(lab, Verb::Create, "kept", spec_with_fixed_ip_and_port(3)).await;
         let controller = crate::lead(lab.client.clone());
         settled(&lab.client).await;
         controller.abort();
@@ -91,6 +91,6 @@ fn the_default_mode_finishes_the_work_of_the_controller() {
         let spec = &lab.succeed("GET", &format!("{SERVICES}/pending"), &Value::Null).await["spec"];
         assert!(spec["clusterIP"].is_string() && spec["healthCheckNodePort"].is_number(), "{spec}");
         accept(lab, Verb::Patch, "pending", json!({"selector": {"app": "web"}})).await;
-        accept(lab, Verb::Create, "new", requesting(2)).await;
+        accept(lab, Verb::Create, "new", spec_with_fixed_ip_and_port(2)).await;
     });
 }

@@ -29,7 +29,7 @@ pub(super) struct Cluster {
 
 pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let (mut rng, mut faults) = Run::seeded(seed, faults);
-    let [backlog_at, crowd_at, rival_at] = [Fault::Backlog, Fault::Workload, Fault::Rival]
+    let [backlog_at, bulk_change_at, conflicting_writer_at] = [Fault::Backlog, Fault::Workload, Fault::Rival]
         .map(|fault| faults.contains(&fault).then(|| rng.random_range(0..STEPS)));
     // A backlog runs with one worker, so a slow write in one namespace would inevitably delay the other namespace.
     if backlog_at.is_some() {
@@ -77,11 +77,11 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
         if backlog_at == Some(step) {
             cluster.backlog().await;
         }
-        if crowd_at == Some(step) {
-            cluster.crowd().await;
+        if bulk_change_at == Some(step) {
+            cluster.bulk_change().await;
         }
-        if rival_at == Some(step) {
-            cluster.rival().await;
+        if conflicting_writer_at == Some(step) {
+            cluster.conflicting_writer().await;
         }
         cluster.churn().await;
         cluster.run.step().await;

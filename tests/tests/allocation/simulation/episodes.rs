@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::endpoints::{Cluster, NAMESPACES};
 use super::published::SERVICE_NAME;
-use super::server::Window;
+use super::server::TimedFault;
 
-/// The number of Services in a crowd. They select the same pod, and a change of that pod takes two writes for each Service.
-const CROWD: usize = 40;
+/// The number of Services in a bulk change. They select the same pod, and a change of that pod takes two writes for each Service.
+const SERVICES_IN_BULK_CHANGE: usize = 40;
 
 impl Cluster {
     /// Changes three Services faster than the controllers can write their endpoints, for longer than any deadline allows work to wait.
@@ -27,7 +27,7 @@ impl Cluster {
         }
         let length = Duration::from_secs(45);
         server.state().trace("fault Backlog");
-        server.state().open(Window::Slow, length);
+        server.state().activate(TimedFault::Slow, length);
         server.state().progress.backlog_until = Some(Instant::now() + length);
         for round in 0..64 {
             let pod = self.add_pod(namespace, "hot");
@@ -46,31 +46,31 @@ impl Cluster {
 
     /// Changes many Services together. Checks that neither the retries under throttling nor the reads of a new leader grow with the number
     /// of Services.
-    pub(super) async fn crowd(&mut self) {
-        self.run.wait_until_calm().await;
+    pub(super) async fn bulk_change(&mut self) {
+        self.run.wait_until_idle().await;
         self.run.server.state().trace("fault Workload");
         let pod = self.add_pod("default", "crowd");
-        for number in 0..CROWD {
+        for number in 0..SERVICES_IN_BULK_CHANGE {
             self.add_service("default", &format!("crowd-{number:02}"), "crowd").await;
         }
-        self.run.wait_until_calm().await;
+        self.run.wait_until_idle().await;
 
         // The budget allows for upstream's rate of retries: each of its 15 workers would retry once a second.
         let seconds = 8;
         let before = self.run.server.state().requests;
         self.run.overload(Duration::from_secs(seconds as u64));
         self.toggle_readiness(&pod);
-        self.run.wait_until_calm().await;
-        self.assert_requests("a throttled crowd", before, 2 * CROWD + 25 * seconds);
+        self.run.wait_until_idle().await;
+        self.assert_requests("a throttled crowd", before, 2 * SERVICES_IN_BULK_CHANGE + 25 * seconds);
 
         // The budget leaves room for the lists of the restarted process and of the new leader.
         let before = self.run.server.state().requests;
         self.run.kill(self.run.leader());
         self.toggle_readiness(&pod);
-        self.run.wait_until_calm().await;
-        self.assert_requests("a takeover", before, 2 * CROWD + 55);
+        self.run.wait_until_idle().await;
+        self.assert_requests("a takeover", before, 2 * SERVICES_IN_BULK_CHANGE + 55);
 
-        for number in 0..CROWD {
+        for number in 0..SERVICES_IN_BULK_CHANGE {
             let path = format!("{SERVICES}/crowd-{number:02}");
             assert_eq!(self.run.server.send(Method::DELETE, &path, &json!({})).await.0, 200);
         }
@@ -79,9 +79,9 @@ impl Cluster {
 
     /// Acts as another client that restores a label whenever a controller removes it. The controller must slow down its repairs, and still
     /// publish a change of a pod in time.
-    pub(super) async fn rival(&mut self) {
+    pub(super) async fn conflicting_writer(&mut self) {
         let pod = self.add_pod("default", "web");
-        self.run.wait_until_calm().await;
+        self.run.wait_until_idle().await;
         let resource = self.run.pick(&["endpoints", "endpointslices"]).unwrap();
         let key = self.pick(resource, "default/web").unwrap();
         let server = self.run.server.clone();

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::progress::Scope;
 use super::run::{LEASE, RETRY_PERIOD, Run};
-use super::server::{RECOVERY, SLOW_NAMESPACE, Window};
+use super::server::{RECOVERY, SLOW_NAMESPACE, TimedFault};
 
 /// How long the Lease may be without a working holder: the time for the Lease to expire, and for a standby to notice the expiry.
 const TAKEOVER: Duration = LEASE.saturating_add(RETRY_PERIOD.saturating_mul(3));
@@ -104,27 +104,31 @@ impl Run {
             // The next three faults permit no general delay. Only a key whose write they fail may wait, for the length of its backoff.
             Fault::Reject => {
                 let resource = self.pick(self.scenario.created).unwrap();
-                self.open(fault, Window::Reject(resource), length, Scope::Nothing, Duration::ZERO);
+                self.activate(fault, TimedFault::Reject(resource), length, Scope::Nothing, Duration::ZERO);
             }
-            Fault::Lost => self.open(fault, Window::Lost, length, Scope::Nothing, Duration::ZERO),
-            Fault::Conflict => self.open(fault, Window::Conflict, length, Scope::Nothing, Duration::ZERO),
+            Fault::Lost => self.activate(fault, TimedFault::Lost, length, Scope::Nothing, Duration::ZERO),
+            Fault::Conflict => {
+                self.activate(fault, TimedFault::Conflict, length, Scope::Nothing, Duration::ZERO)
+            }
             Fault::Throttle if self.rng.random_bool(0.3) => self.overload(length * 2),
-            Fault::Throttle => self.open(fault, Window::Throttle, length, Scope::Everything, RETRY_AFTER),
+            Fault::Throttle => {
+                self.activate(fault, TimedFault::Throttle, length, Scope::Everything, RETRY_AFTER)
+            }
             Fault::Restart => self.kill(process),
             Fault::LeaderChange => self.change_leader(LEASE + length),
             Fault::Unreadable => self.make_unreadable(length * 10),
             Fault::SlowNamespace => {
                 let delay = Duration::from_secs(self.pick(&[8, 8, 32]).unwrap());
                 let scope = Scope::Namespace(SLOW_NAMESPACE);
-                self.open(fault, Window::SlowNamespace(delay), length * 2, scope, delay);
+                self.activate(fault, TimedFault::SlowNamespace(delay), length * 2, scope, delay);
             }
-            Fault::LeaseTrouble => self.trouble_lease(length * 4),
+            Fault::LeaseTrouble => self.disrupt_lease(length * 4),
         }
     }
 
     /// Rejects every write with 429.
     pub(super) fn overload(&mut self, length: Duration) {
-        self.open(Fault::Throttle, Window::Overload, length, Scope::Everything, RETRY_AFTER);
+        self.activate(Fault::Throttle, TimedFault::Overload, length, Scope::Everything, RETRY_AFTER);
     }
 
     pub(super) fn kill(&mut self, process: &'static str) {
@@ -136,7 +140,7 @@ impl Run {
     fn lag(&mut self, process: &'static str, length: Duration) {
         let resource = self.pick(self.scenario.watched).unwrap();
         self.trace_fault(Fault::Lag, &(process, resource), length);
-        self.excuse(Scope::Everything, length);
+        self.allow_delay(Scope::Everything, length);
         // A lag matters most when the lagging process starts or becomes the leader, so schedule a fault that causes this.
         let next = self.pick(&[Fault::Restart, Fault::LeaderChange, Fault::LeaderChange]).unwrap();
         if self.faults.contains(&next) {
@@ -156,10 +160,10 @@ impl Run {
         self.snapshots.retain(|revision| *revision <= snapshot);
         self.server.state().recovered_at = Instant::now() + RECOVERY;
         self.trace_fault(Fault::Restore, &format_args!("to r{snapshot}, bump {bump}"), downtime);
-        self.server.state().open(Window::Down, downtime);
+        self.server.state().activate(TimedFault::Down, downtime);
         self.interrupt(downtime);
         // The restored Lease may name another holder.
-        if self.elects {
+        if self.uses_leader_election {
             for replica in ["a", "b"] {
                 self.allow_exit(replica, downtime + RECOVERY);
             }
@@ -173,8 +177,8 @@ impl Run {
     fn change_leader(&mut self, partition: Duration) {
         let leader = self.leader();
         if self.rng.random_bool(0.3) {
-            self.trace_fault(Fault::LeaderChange, &Window::Partition(leader), partition);
-            self.server.state().open(Window::Partition(leader), partition);
+            self.trace_fault(Fault::LeaderChange, &TimedFault::Partition(leader), partition);
+            self.server.state().activate(TimedFault::Partition(leader), partition);
             self.interrupt(partition);
             self.allow_exit(leader, partition + LEASE);
         } else {
@@ -191,25 +195,39 @@ impl Run {
         // A process that is starting or taking over cannot work without its first list.
         let is_interrupted = Instant::now() < self.interrupted_until;
         let scope = if is_interrupted { Scope::Everything } else { Scope::ReadersOf(resource) };
-        self.open(Fault::Unreadable, Window::Unreadable(resource, code), length, scope, RELIST_BACKOFF);
+        self.activate(
+            Fault::Unreadable,
+            TimedFault::Unreadable(resource, code),
+            length,
+            scope,
+            RELIST_BACKOFF,
+        );
         self.server.state().expire_watches(resource);
     }
 
-    fn trouble_lease(&mut self, length: Duration) {
+    fn disrupt_lease(&mut self, length: Duration) {
         // If Lease requests have already failed, further failures would make any client lose its Lease.
         if !self.server.state().lease_is_healthy() {
             return;
         }
-        let (window, length) =
-            self.pick(&[(Window::SlowLease, length), (Window::LeaseOutage, Duration::from_secs(7))]).unwrap();
-        self.open(Fault::LeaseTrouble, window, length, Scope::Nothing, Duration::ZERO);
+        let (timed_fault, length) = self
+            .pick(&[(TimedFault::SlowLease, length), (TimedFault::LeaseOutage, Duration::from_secs(7))])
+            .unwrap();
+        self.activate(Fault::LeaseTrouble, timed_fault, length, Scope::Nothing, Duration::ZERO);
     }
 
-    /// Activates the fault `window` for `length`. The work in `scope` may be delayed for that long, plus `aftermath`.
-    fn open(&mut self, fault: Fault, window: Window, length: Duration, scope: Scope, aftermath: Duration) {
-        self.trace_fault(fault, &window, length);
-        self.server.state().open(window, length);
-        self.excuse(scope, length + aftermath);
+    /// Activates `timed_fault` for `length`. The work in `scope` may be delayed for that long, plus `extra_delay`.
+    fn activate(
+        &mut self,
+        fault: Fault,
+        timed_fault: TimedFault,
+        length: Duration,
+        scope: Scope,
+        extra_delay: Duration,
+    ) {
+        self.trace_fault(fault, &timed_fault, length);
+        self.server.state().activate(timed_fault, length);
+        self.allow_delay(scope, length + extra_delay);
     }
 
     fn trace_fault(&self, fault: Fault, detail: &dyn std::fmt::Debug, length: Duration) {
@@ -219,13 +237,13 @@ impl Run {
     /// Records that the controllers have to restart or change their leader, which they can do after `length` at the earliest. Every fault
     /// that is in effect until then can delay the restart or takeover further.
     fn interrupt(&mut self, length: Duration) {
-        let faults_end = self.server.state().progress.last_excuse(Instant::now() + length, |_| true);
+        let faults_end = self.server.state().progress.delay_allowed_until(Instant::now() + length, |_| true);
         self.resume_after(faults_end);
     }
 
-    fn excuse(&mut self, scope: Scope, length: Duration) {
+    fn allow_delay(&mut self, scope: Scope, length: Duration) {
         let now = Instant::now();
-        self.server.state().excuse(scope, now + length);
+        self.server.state().allow_delay(scope, now + length);
         if now < self.interrupted_until {
             self.resume_after(now + length);
         }
@@ -233,8 +251,8 @@ impl Run {
 
     /// Prolongs an interruption, so that the controllers can start or take over once a fault has ended.
     fn resume_after(&mut self, fault_end: Instant) {
-        let resumption = if self.elects { TAKEOVER } else { Duration::from_secs(1) };
+        let resumption = if self.uses_leader_election { TAKEOVER } else { Duration::from_secs(1) };
         self.interrupted_until = self.interrupted_until.max(fault_end + resumption);
-        self.server.state().excuse(Scope::Everything, self.interrupted_until);
+        self.server.state().allow_delay(Scope::Everything, self.interrupted_until);
     }
 }

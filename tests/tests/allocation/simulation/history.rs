@@ -31,7 +31,7 @@ pub(super) struct Change {
     pub(super) old: Option<Arc<Value>>,
     pub(super) new: Option<Arc<Value>>,
     /// Whether the code under test made this change, rather than the test or the garbage collector.
-    pub(super) by_product: bool,
+    pub(super) by_code_under_test: bool,
 }
 
 /// The objects at one revision, by resource and key.
@@ -147,7 +147,7 @@ impl History {
     }
 
     /// Records and returns the revisions since the last call.
-    pub(super) fn record(&mut self, by_product: bool) -> Vec<Change> {
+    pub(super) fn record(&mut self, by_code_under_test: bool) -> Vec<Change> {
         if std::mem::replace(&mut self.recorded, self.api.store.revision()) == self.recorded {
             return Vec::new();
         }
@@ -162,7 +162,7 @@ impl History {
             let key = key.trim_start_matches('/').to_owned();
             let old = self.latest.get(resource, &key).cloned();
             let new = (event.ty != EventType::Deleted).then(|| Arc::new(event.object.parse().unwrap()));
-            let change = Change { revision: event.revision, resource, key, old, new, by_product };
+            let change = Change { revision: event.revision, resource, key, old, new, by_code_under_test };
             self.latest.apply(&change);
             self.changes.push(change);
         }

@@ -55,8 +55,9 @@ type Replicas = Arc<Mutex<BTreeMap<&'static str, Replica>>>;
 
 pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let (mut rng, mut faults) = Run::seeded(seed, faults);
-    let of_endpoints = [Fault::Mutate, Fault::Backlog, Fault::SlowNamespace, Fault::Workload, Fault::Rival];
-    faults.retain(|fault| !of_endpoints.contains(fault));
+    let endpoint_faults =
+        [Fault::Mutate, Fault::Backlog, Fault::SlowNamespace, Fault::Workload, Fault::Rival];
+    faults.retain(|fault| !endpoint_faults.contains(fault));
     let (with_webhook, replicas) = (rng.random::<bool>(), Replicas::default());
     let running = Arc::clone(&replicas);
     let scenario = Scenario {
@@ -102,7 +103,7 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
             registry: registry.clone(),
             webhook: replicas.lock().get(run.pick(&WEBHOOKS).unwrap()).cloned(),
             delay: run.pick(&[0, 0, 10, 1000]).unwrap(),
-            meets_conflict: run.rng.random_bool(0.25),
+            hits_conflict: run.rng.random_bool(0.25),
         };
         // The pool selects at most `POOL_SIZE` Services, so it has an address and a node port for each of them.
         let (number, choice) = (run.rng.random_range(0..POOL_SIZE + 2), run.rng.random_range(0..4));
@@ -147,7 +148,7 @@ async fn fill_the_pool(run: &mut Run, registry: &Registry, replicas: &Replicas) 
                 registry: Some(registry.clone()),
                 webhook,
                 delay: 10,
-                meets_conflict: false,
+                hits_conflict: false,
             };
             requests.spawn(async move { user.write(number, old, "NodePort").await });
         }
@@ -166,14 +167,14 @@ async fn run_controllers(start: Start, allocates: bool) {
         ..runtime::Settings::default()
     };
     let audits = [Controller::Addresses, Controller::NodePorts, Controller::PortRanges, Controller::Pools];
-    let of_ledger = allocation::Settings {
+    let ledger_settings = allocation::Settings {
         controllers: audits.into_iter().chain(allocates.then_some(Controller::Allocation)).collect(),
         node_ports: NODE_PORTS.parse().unwrap(),
         metrics: settings.metrics.clone(),
         ..crate::settings()
     };
     let mut controllers = runtime::ControllerSet::new(settings);
-    controllers.ledger = Some(of_ledger);
+    controllers.ledger = Some(ledger_settings);
     println!("exit: {:?}", Box::pin(controllers.run(start.client, start.shutdown)).await);
 }
 
@@ -183,11 +184,11 @@ async fn run_webhook(start: Start, replicas: Replicas) {
     let (metrics, watches) = (WebhookMetrics::register(&mut registry), WatchMetrics::register(&mut registry));
     let settings = webhook::Settings { node_ports: NODE_PORTS.parse().unwrap(), share: Share::WHOLE };
     let (webhook, wanted) = (Webhook::new(&settings, metrics), WatchOptions { pools: true });
-    let (_, feeding) =
+    let (_, watching) =
         ledger::watch_cluster(&client, webhook.ledger(), wanted, watches, Arc::default(), shutdown);
-    let (replica, deciding) = Replica::new(webhook, client, "default", "webhook");
+    let (replica, serving_reviews) = Replica::new(webhook, client, "default", "webhook");
     replicas.lock().insert(name, replica);
-    tokio::join!(feeding, deciding);
+    tokio::join!(watching, serving_reviews);
 }
 
 fn new_service(number: usize) -> Value {
@@ -222,7 +223,7 @@ struct User {
     /// Milliseconds between the webhook's choice and the write.
     delay: u64,
     /// Whether another client changes the Service during the first attempt of an update.
-    meets_conflict: bool,
+    hits_conflict: bool,
 }
 
 impl User {
@@ -265,7 +266,7 @@ impl User {
     /// error if the request is rejected.
     async fn write(&self, number: usize, mut old: Option<Arc<Value>>, kind: &str) -> Result<bool, Value> {
         let key = format!("default/s{number}");
-        let mut meets_conflict = self.meets_conflict;
+        let mut hits_conflict = self.hits_conflict;
         loop {
             let mut new = with_type(old.as_deref().cloned().unwrap_or_else(|| new_service(number)), kind);
             let Some(registry) = &self.registry else {
@@ -280,7 +281,7 @@ impl User {
                 .inspect_err(|_| registry.undo(&allocated))?;
             sleep(Duration::from_millis(self.delay / 2)).await;
             let Some(base) = &old else { return registry.create(new, &allocated).map(|()| chose) };
-            if std::mem::take(&mut meets_conflict) {
+            if std::mem::take(&mut hits_conflict) {
                 self.server.state().annotate("services", &key);
             }
             if registry.update(base, new, &allocated).await {
@@ -355,7 +356,7 @@ fn contains(range: &Value, address: &str) -> bool {
 /// Checks that a ServiceCIDR still contains the address of the Service `pinned`.
 ///
 /// Other addresses are not checked. They may be allocated just before a ServiceCIDR is deleted, so a lagging controller cannot see them.
-fn pinned_address_keeps_a_range(objects: &Objects) -> Result<(), String> {
+fn check_pinned_address_has_a_range(objects: &Objects) -> Result<(), String> {
     let has_range = objects.all("servicecidrs").any(|(_, range)| contains(range, PINNED));
     if has_range || objects.get("services", "default/pinned").is_none() {
         return Ok(());
@@ -366,7 +367,7 @@ fn pinned_address_keeps_a_range(objects: &Objects) -> Result<(), String> {
 impl Invariants for Owners {
     fn check(&mut self, objects: &Objects, change: &Change) -> Result<(), String> {
         if change.resource == "servicecidrs" && change.new.is_none() {
-            pinned_address_keeps_a_range(objects)?;
+            check_pinned_address_has_a_range(objects)?;
         }
         let mut owners = BTreeMap::new();
         for (key, service) in objects.all("services") {
@@ -378,7 +379,7 @@ impl Invariants for Owners {
         }
         // The lab changes a Service and its IPAddress and NodePort objects in one transaction of several revisions, so they may disagree in
         // the middle of that transaction.
-        if !change.by_product || (self.ports_are_mirrored && change.resource == "nodeports") {
+        if !change.by_code_under_test || (self.ports_are_mirrored && change.resource == "nodeports") {
             return Ok(());
         }
         let changed = match (change.resource, &change.new) {

@@ -136,8 +136,8 @@ fn no_seed_breaks_an_invariant() {
     if let Ok(seed) = env::var(CHILD) {
         return simulate(seed.parse().unwrap());
     }
-    let only = env::var(SEED).ok().map(|seed| seed.parse::<u64>().unwrap());
-    let seeds = only.map_or(crate::order_independence::seeds(SEEDS), |seed| seed..seed + 1);
+    let single_seed = env::var(SEED).ok().map(|seed| seed.parse::<u64>().unwrap());
+    let seeds = single_seed.map_or(crate::order_independence::seeds(SEEDS), |seed| seed..seed + 1);
     let (simulator, next) = (Simulator::build(), AtomicU64::new(seeds.start));
     let faults = Fault::ALL.map(|fault| format!("fault {fault:?}"));
     let effects =
@@ -150,7 +150,7 @@ fn no_seed_breaks_an_invariant() {
             let Outcome { trace, failure } = simulator.run(seed);
             unseen.lock().retain(|text| !trace.contains(text));
             let mut failures = failures.lock();
-            if only.is_some() || (failure.is_some() && failures.is_empty()) {
+            if single_seed.is_some() || (failure.is_some() && failures.is_empty()) {
                 println!("The trace of seed {seed}:\n{trace}");
             }
             failures.extend(failure.map(|failure| (seed, failure)));
@@ -162,15 +162,15 @@ fn no_seed_breaks_an_invariant() {
         }
     });
     let failures = failures.into_inner();
-    let switch = env::var(FAULTS).map(|faults| format!("{FAULTS}={faults} ")).unwrap_or_default();
+    let faults_assignment = env::var(FAULTS).map(|faults| format!("{FAULTS}={faults} ")).unwrap_or_default();
     for (seed, failure) in &failures {
         println!("seed {seed}: {failure}");
         println!(
-            "  replay: {switch}{SEED}={seed} cargo test --workspace --test allocation -- --ignored {TEST}"
+            "  replay: {faults_assignment}{SEED}={seed} cargo test --workspace --test allocation -- --ignored {TEST}"
         );
     }
     assert!(failures.is_empty(), "{} of {} seeds failed", failures.len(), seeds.end - seeds.start);
-    if switch.is_empty() && seeds.end - seeds.start >= SEEDS {
+    if faults_assignment.is_empty() && seeds.end - seeds.start >= SEEDS {
         assert_eq!(unseen.into_inner(), BTreeSet::new(), "no seed had these");
     }
 }

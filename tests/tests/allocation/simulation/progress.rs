@@ -1,7 +1,7 @@
 //! How soon the controllers must do their work, and which work each fault may hold up.
 //!
-//! Each piece of work has its own deadline, which applies until that work is complete. A fault "excuses" work, which means that it
-//! postpones the deadline. It excuses only the work that depends on the part that the fault breaks.
+//! Each piece of work has its own deadline, which applies until that work is complete. A fault postpones that deadline, but only for
+//! the work that depends on the part that the fault breaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl Failures {
 pub(super) struct Progress {
     /// Since when each piece of work has been pending.
     pending: BTreeMap<Work, Instant>,
-    excused_until: BTreeMap<Scope, Instant>,
+    allowed_delays: BTreeMap<Scope, Instant>,
     /// The failed writes, by resource and key.
     failures: BTreeMap<(String, String), Failures>,
     /// The end of the backlog. Until this time, there may be more work than the controllers can do.
@@ -106,14 +106,14 @@ impl Progress {
         self.pending.is_empty()
     }
 
-    pub(super) fn excuse(&mut self, scope: Scope, until: Instant) {
-        let latest = self.excused_until.entry(scope).or_insert(until);
+    pub(super) fn allow_delay(&mut self, scope: Scope, until: Instant) {
+        let latest = self.allowed_delays.entry(scope).or_insert(until);
         *latest = until.max(*latest);
     }
 
-    /// Returns the latest time until which work in a matching scope is excused, or `now` if that is later.
-    pub(super) fn last_excuse(&self, now: Instant, matches: impl Fn(Scope) -> bool) -> Instant {
-        let matching = self.excused_until.iter().filter(|(scope, _)| matches(**scope));
+    /// Returns the latest time until which work in a matching scope may be delayed, or `now` if that is later.
+    pub(super) fn delay_allowed_until(&self, now: Instant, matches: impl Fn(Scope) -> bool) -> Instant {
+        let matching = self.allowed_delays.iter().filter(|(scope, _)| matches(**scope));
         matching.map(|(_, until)| *until).fold(now, Instant::max)
     }
 
@@ -142,7 +142,7 @@ impl Progress {
     }
 
     fn deadline(&self, work: &Work, since: Instant) -> Instant {
-        let mut start = self.last_excuse(since, |scope| scope.covers(work));
+        let mut start = self.delay_allowed_until(since, |scope| scope.covers(work));
         // The backoff does not postpone work that arose after the last failure, because a new change ends the backoff.
         let failures = self.failures.get(&(work.resource.to_owned(), work.key.clone()));
         if let Some(failures) = failures.filter(|failures| since <= failures.last + Duration::from_secs(1)) {

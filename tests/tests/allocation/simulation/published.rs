@@ -30,7 +30,7 @@ pub(super) struct Published {
     /// of its pod.
     orphans: BTreeSet<String>,
     /// For each resource, Service and address, the index of the earliest state in `pods` that explains the published endpoint.
-    reached: BTreeMap<(&'static str, String, String), usize>,
+    published_state_index: BTreeMap<(&'static str, String, String), usize>,
     /// The combinations of resource, Service and anchor pod address that have been published as ready.
     serving: BTreeSet<(&'static str, String, &'static str)>,
 }
@@ -75,10 +75,10 @@ pub(super) fn listed(object: &Value) -> Addresses {
 
 /// The slices or the Endpoints object of a Service.
 fn objects_of<'a>(objects: &'a Objects, resource: &str, service: &'a str) -> impl Iterator<Item = &'a Value> {
-    let own = objects
+    let of_service = objects
         .all(resource)
         .filter(move |(key, object)| key.starts_with(service) && service_of(object) == service);
-    own.map(|(_, object)| &**object).filter(|object| !is_terminating(object))
+    of_service.map(|(_, object)| &**object).filter(|object| !is_terminating(object))
 }
 
 /// The addresses in all objects of a Service, with duplicates.
@@ -111,12 +111,12 @@ fn desired(objects: &Objects, resource: &str, key: &str) -> Option<Addresses> {
 }
 
 /// The addresses in a Service's slices whose zone or hints do not match the zone of their Node.
-fn misplaced(objects: &Objects, key: &str) -> Vec<String> {
+fn addresses_with_wrong_zone(objects: &Objects, key: &str) -> Vec<String> {
     let Some(service) = objects.get("services", key).filter(|one| one["spec"]["selector"].is_object()) else {
         return Vec::new();
     };
     let has_hints = service["spec"]["trafficDistribution"].is_string();
-    let is_misplaced = |endpoint: &&Value| {
+    let has_wrong_zone = |endpoint: &&Value| {
         let node = endpoint["nodeName"].as_str().and_then(|name| objects.get("nodes", name));
         node.is_some_and(|node| {
             let zone = &node["metadata"]["labels"][ZONE];
@@ -125,7 +125,7 @@ fn misplaced(objects: &Objects, key: &str) -> Vec<String> {
         })
     };
     let endpoints = objects_of(objects, "endpointslices", key).flat_map(|slice| each(&slice["endpoints"]));
-    endpoints.filter(is_misplaced).map(|endpoint| text(&endpoint["addresses"][0])).collect()
+    endpoints.filter(has_wrong_zone).map(|endpoint| text(&endpoint["addresses"][0])).collect()
 }
 
 impl Published {
@@ -134,13 +134,14 @@ impl Published {
     fn pending_of(&self, objects: &Objects, resource: &'static str, key: &str) -> Vec<Work> {
         let Some(desired) = desired(objects, resource, key) else { return Vec::new() };
         let published = published(objects, resource, key);
-        let selects = objects.get("services", key).is_some_and(|one| one["spec"]["selector"].is_object());
+        let has_selector =
+            objects.get("services", key).is_some_and(|one| one["spec"]["selector"].is_object());
         let work = |kind, goal| {
             let inputs: &[&str] = match (kind, resource) {
                 (WorkKind::Removal, "endpoints") => &["pods", "endpoints"],
                 (WorkKind::Removal, _) => &["pods", "endpointslices"],
                 (_, "endpoints") => &["pods", "nodes", "services", "endpoints"],
-                _ if selects => &["pods", "nodes", "services", "endpointslices"],
+                _ if has_selector => &["pods", "nodes", "services", "endpointslices"],
                 _ => &["services", "endpoints", "endpointslices"],
             };
             Work { kind, resource, key: key.to_owned(), goal, inputs }
@@ -150,7 +151,7 @@ impl Published {
             let copies = published.iter().filter(|(other, _)| other == address);
             let mut actual: Vec<bool> = copies.map(|(_, ready)| *ready).collect();
             // After a selector is removed, a pod stays in its original slice while the mirrored slice lists it too.
-            if !selects && key.contains("/restored-") && actual.len() == 2 {
+            if !has_selector && key.contains("/restored-") && actual.len() == 2 {
                 actual.dedup();
             }
             let wanted = desired.get(address);
@@ -158,7 +159,7 @@ impl Published {
                 continue;
             }
             let pod_is_down = self.pods.get(address).and_then(|states| states.last()) != Some(&Some(true));
-            if selects && key != SCRATCH && pod_is_down && actual.contains(&true) {
+            if has_selector && key != SCRATCH && pod_is_down && actual.contains(&true) {
                 pending.push(work(WorkKind::Removal, format!("{address} is still ready")));
             } else {
                 pending.push(work(
@@ -168,16 +169,16 @@ impl Published {
             }
         }
         if resource == "endpointslices" {
-            let misplaced = misplaced(objects, key).into_iter();
+            let addresses = addresses_with_wrong_zone(objects, key).into_iter();
             pending.extend(
-                misplaced.map(|address| work(WorkKind::Change, format!("{address} has the wrong zone"))),
+                addresses.map(|address| work(WorkKind::Change, format!("{address} has the wrong zone"))),
             );
         }
         pending
     }
 
     /// Checks that a Service never loses the endpoint of the anchor pod, which stays ready, unless another client deletes that endpoint.
-    fn anchor_stays(
+    fn check_anchor_stays_published(
         &mut self,
         objects: &Objects,
         change: &Change,
@@ -189,7 +190,7 @@ impl Published {
         let key = (change.resource, service.to_owned(), anchor);
         match (has_anchor(change.old.as_deref()), has_anchor(change.new.as_deref())) {
             (false, true) => drop(self.serving.insert(key)),
-            (true, false) if !change.by_product => drop(self.serving.remove(&key)),
+            (true, false) if !change.by_code_under_test => drop(self.serving.remove(&key)),
             (true, false) => {
                 let remains =
                     published(objects, change.resource, service).contains(&(anchor.to_owned(), true));
@@ -206,7 +207,12 @@ impl Published {
     }
 
     /// Checks that the published state of a pod never goes back in time. It may be late, and it may skip states.
-    fn no_pod_returns(&mut self, objects: &Objects, change: &Change, service: &str) -> Result<(), String> {
+    fn check_no_stale_pod_state(
+        &mut self,
+        objects: &Objects,
+        change: &Change,
+        service: &str,
+    ) -> Result<(), String> {
         let [old, new] =
             [&change.old, &change.new].map(|object| object.as_deref().map(listed).unwrap_or_default());
         let key = |address: &String| (change.resource, service.to_owned(), address.clone());
@@ -215,20 +221,22 @@ impl Published {
                 && !self.orphans.contains(address)
                 && published(objects, change.resource, service).iter().all(|(other, _)| other != address)
             {
-                self.reached.insert(key(address), states.len() - 1);
+                self.published_state_index.insert(key(address), states.len() - 1);
             }
         }
         for (address, ready) in new.iter().filter(|(address, ready)| old.get(*address) != Some(ready)) {
             let states = self.pods.get(address).map_or(&[][..], Vec::as_slice);
-            let reached = self.reached.entry(key(address)).or_default();
-            let Some(later) = states[*reached..].iter().position(|state| *state == Some(*ready)) else {
-                let (resource, from) = (change.resource, std::mem::take(reached));
+            let published_state_index = self.published_state_index.entry(key(address)).or_default();
+            let Some(later) =
+                states[*published_state_index..].iter().position(|state| *state == Some(*ready))
+            else {
+                let (resource, from) = (change.resource, std::mem::take(published_state_index));
                 return Err(format!(
                     "a removed pod returned: {resource} of {service} list {address} with ready={ready}, \
                      after state {from} of {states:?} was published"
                 ));
             };
-            *reached += later;
+            *published_state_index += later;
         }
         Ok(())
     }
@@ -251,11 +259,11 @@ impl Invariants for Published {
             "endpoints" | "endpointslices" if service_of(object) != SCRATCH => {
                 let service = service_of(object);
                 for anchor in [ANCHOR, ANCHOR_V6] {
-                    self.anchor_stays(objects, change, &service, anchor)?;
+                    self.check_anchor_stays_published(objects, change, &service, anchor)?;
                 }
                 // Mirrored slices are exempt. They follow the Endpoints object, which may be older than the slices that they replace.
-                if change.by_product && !is_mirrored(object) {
-                    self.no_pod_returns(objects, change, &service)?;
+                if change.by_code_under_test && !is_mirrored(object) {
+                    self.check_no_stale_pod_state(objects, change, &service)?;
                 }
             }
             _ => {}

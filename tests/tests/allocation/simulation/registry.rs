@@ -163,7 +163,7 @@ impl Registry {
         let mut state = self.server.state();
         if let Some(address) = released {
             let last = state.history.changes.iter().rfind(|change| change.key == address);
-            let is_recreated = last.is_some_and(|change| change.by_product && change.new.is_some());
+            let is_recreated = last.is_some_and(|change| change.by_code_under_test && change.new.is_some());
             assert!(!is_recreated, "leak: the ledger recreated {address}, which an update had just released");
         }
         state.put("services", new);

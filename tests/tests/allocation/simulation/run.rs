@@ -69,7 +69,7 @@ pub(super) struct Run {
     pub(super) rng: StdRng,
     pub(super) faults: Vec<Fault>,
     pub(super) scenario: Scenario,
-    pub(super) elects: bool,
+    pub(super) uses_leader_election: bool,
     /// Until this time, the controllers may be starting or changing their leader.
     pub(super) interrupted_until: Instant,
     pub(super) snapshots: Vec<u64>,
@@ -93,7 +93,7 @@ impl Run {
         Self {
             server,
             rng,
-            elects: faults.iter().any(|fault| fault.needs_election()),
+            uses_leader_election: faults.iter().any(|fault| fault.needs_election()),
             faults,
             scenario,
             interrupted_until: Instant::now() + Duration::from_secs(1),
@@ -115,7 +115,7 @@ impl Run {
     }
 
     pub(super) fn start_processes(&mut self) {
-        let replicas: &[&str] = if self.elects { &["a", "b"] } else { &["a"] };
+        let replicas: &[&str] = if self.uses_leader_election { &["a", "b"] } else { &["a"] };
         for name in replicas.iter().chain(self.scenario.others) {
             self.start(name);
         }
@@ -124,7 +124,7 @@ impl Run {
     pub(super) fn start(&mut self, name: &'static str) {
         self.starts += 1;
         self.server.state().trace(format_args!("{name} starts"));
-        let election = self.elects.then(|| Candidate {
+        let election = self.uses_leader_election.then(|| Candidate {
             namespace: "default".to_owned(),
             name: "leader".to_owned(),
             identity: format!("{name}-{}", self.starts),
@@ -182,7 +182,7 @@ impl Run {
         self.wait(Duration::from_millis(pause)).await;
         // Occasionally wait for all faults to end. Otherwise overlapping faults could postpone every deadline of a run.
         if self.rng.random_bool(0.05) {
-            self.wait_until_calm().await;
+            self.wait_until_idle().await;
         }
     }
 
@@ -241,12 +241,14 @@ impl Run {
     }
 
     /// Waits until the faults are over and no work is pending. The wait is bounded, because overdue work fails the run.
-    pub(super) async fn wait_until_calm(&mut self) {
+    pub(super) async fn wait_until_idle(&mut self) {
         loop {
             self.wait(Duration::from_secs(1)).await;
             let state = self.server.state();
             let now = Instant::now();
-            if state.progress.is_idle() && state.progress.last_excuse(state.recovered_at, |_| true) < now {
+            if state.progress.is_idle()
+                && state.progress.delay_allowed_until(state.recovered_at, |_| true) < now
+            {
                 return;
             }
         }
@@ -254,22 +256,22 @@ impl Run {
 
     /// Waits until the faults are over, nothing is pending and nothing has changed for a long time.
     pub(super) async fn settle(&mut self) {
-        self.wait_until_calm().await;
-        let calm_since = Instant::now();
+        self.wait_until_idle().await;
+        let idle_since = Instant::now();
         loop {
             self.wait(Duration::from_secs(5)).await;
             let state = self.server.state();
-            if state.progress.is_idle() && state.changed_at.max(calm_since).elapsed() >= QUIET_PERIOD {
+            if state.progress.is_idle() && state.changed_at.max(idle_since).elapsed() >= QUIET_PERIOD {
                 return state.trace("settled");
             }
-            assert!(calm_since.elapsed() < 5 * QUIET_PERIOD, "the controllers never stop writing");
+            assert!(idle_since.elapsed() < 5 * QUIET_PERIOD, "the controllers never stop writing");
         }
     }
 
     /// Replaces all processes by one freshly started process, and asserts that it has nothing to write.
     pub(super) async fn compare_with_a_fresh_process(mut self) {
         self.processes.clear();
-        self.elects = false;
+        self.uses_leader_election = false;
         self.start("fresh");
         sleep(QUIET_PERIOD).await;
         let Process { connection, task, .. } = &self.processes["fresh"];

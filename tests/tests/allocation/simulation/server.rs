@@ -33,7 +33,7 @@ pub(super) const ADMITTED: &str = "example.com/admitted";
 const NOTE: &str = "example.com/note";
 /// How long the code under test may take to notice a restore, counted from when no other fault delays it.
 pub(super) const RECOVERY: Duration = Duration::from_secs(30);
-/// The namespace of [`Window::SlowNamespace`].
+/// The namespace of [`TimedFault::SlowNamespace`].
 pub(super) const SLOW_NAMESPACE: &str = "kube-public";
 /// How many requests for the leader's Lease may fail at random between two renewals. client-go keeps its Lease through that many failures.
 const LEASE_FAILURES: u8 = 4;
@@ -53,7 +53,7 @@ pub(super) trait Invariants: Send {
 
 /// A fault that lasts for some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Window {
+pub(super) enum TimedFault {
     /// No request gets through.
     Down,
     /// This process cannot reach the Lease.
@@ -96,7 +96,7 @@ pub(super) struct State {
     /// The number of requests that the code under test has sent, except requests for Leases.
     pub(super) requests: usize,
     pub(super) progress: Progress,
-    windows: BTreeMap<Window, Instant>,
+    timed_faults: BTreeMap<TimedFault, Instant>,
     /// When the leader's Lease was last written successfully.
     renewed_at: Option<Instant>,
     /// The number of failures that were injected into requests for the leader's Lease since `renewed_at`.
@@ -199,7 +199,7 @@ impl Server {
             changes: 0,
             requests: 0,
             progress: Progress::default(),
-            windows: BTreeMap::new(),
+            timed_faults: BTreeMap::new(),
             renewed_at: None,
             lease_failures: 0,
             lags: BTreeMap::new(),
@@ -300,7 +300,7 @@ impl Server {
 
     async fn forward(&self, connection: &Connection, call: Call) -> Reply {
         let watches = call.is_watch();
-        let is_lost = call.writes() && self.0.lock().strikes(Window::Lost, &call);
+        let is_lost = call.writes() && self.0.lock().randomly_affects(TimedFault::Lost, &call);
         let router = self.0.lock().history.router.clone();
         if call.is_list() {
             let revision = self.0.lock().history.revision();
@@ -429,7 +429,9 @@ impl State {
             let Some(invariants) = &mut self.invariants else { continue };
             let Change { revision, resource, key, new, .. } = &change;
             let summary = new.as_ref().map_or("deleted".to_owned(), |new| invariants.describe(resource, new));
-            let checked = invariants.check(&self.objects, &change).and_then(|()| metadata_survives(&change));
+            let checked = invariants
+                .check(&self.objects, &change)
+                .and_then(|()| check_foreign_metadata_is_kept(&change));
             self.trace(format_args!(
                 "  r{revision} by {}: {resource} {key} {summary}",
                 process.unwrap_or("others")
@@ -441,16 +443,16 @@ impl State {
         }
     }
 
-    pub(super) fn open(&mut self, window: Window, length: Duration) {
-        self.windows.insert(window, Instant::now() + length);
+    pub(super) fn activate(&mut self, fault: TimedFault, length: Duration) {
+        self.timed_faults.insert(fault, Instant::now() + length);
     }
 
     /// Permits the work in `scope` to be delayed until `until`. During the recovery from a restore, this also prolongs the recovery.
-    pub(super) fn excuse(&mut self, scope: Scope, until: Instant) {
-        self.progress.excuse(scope, until);
+    pub(super) fn allow_delay(&mut self, scope: Scope, until: Instant) {
+        self.progress.allow_delay(scope, until);
         if Instant::now() < self.recovered_at {
             self.recovered_at = self.recovered_at.max(until + RECOVERY);
-            self.progress.excuse(Scope::Everything, self.recovered_at);
+            self.progress.allow_delay(Scope::Everything, self.recovered_at);
         }
     }
 
@@ -464,34 +466,36 @@ impl State {
     /// Whether the last renewal of the leader's Lease was on time, and no fault affects that Lease.
     pub(super) fn lease_is_healthy(&self) -> bool {
         let is_recent = self.renewed_at.is_some_and(|at| at.elapsed() < Duration::from_millis(2100));
-        is_recent && self.lease_failures == 0 && !self.lease_is_troubled()
+        is_recent && self.lease_failures == 0 && !self.lease_is_disrupted()
     }
 
-    fn lease_is_troubled(&self) -> bool {
-        self.is_open(Window::SlowLease) || self.is_open(Window::LeaseOutage)
+    fn lease_is_disrupted(&self) -> bool {
+        self.is_active(TimedFault::SlowLease) || self.is_active(TimedFault::LeaseOutage)
     }
 
-    fn open_windows(&self) -> impl Iterator<Item = Window> {
-        self.windows.keys().copied().filter(|window| self.is_open(*window))
+    fn active_faults(&self) -> impl Iterator<Item = TimedFault> {
+        self.timed_faults.keys().copied().filter(|fault| self.is_active(*fault))
     }
 
     /// The status code that reads of a resource get, if they fail.
     fn unreadable(&self, resource: &str) -> Option<u16> {
-        self.open_windows().find_map(|window| match window {
-            Window::Unreadable(name, code) if name == resource => Some(code),
+        self.active_faults().find_map(|fault| match fault {
+            TimedFault::Unreadable(name, code) if name == resource => Some(code),
             _ => None,
         })
     }
 
     /// How long a slow server or admission holds a request.
     fn delay(&mut self, call: &Call) -> Option<Duration> {
-        if is_about_leader(call) && self.is_open(Window::SlowLease) {
+        if is_about_leader(call) && self.is_active(TimedFault::SlowLease) {
             self.lease_failures = LEASE_FAILURES;
             return Some(Duration::from_millis(3600));
         }
-        let delays = self.open_windows().filter_map(|window| match window {
-            Window::Slow => Some(Duration::from_secs(1)),
-            Window::SlowNamespace(delay) if call.namespace.as_deref() == Some(SLOW_NAMESPACE) => Some(delay),
+        let delays = self.active_faults().filter_map(|fault| match fault {
+            TimedFault::Slow => Some(Duration::from_secs(1)),
+            TimedFault::SlowNamespace(delay) if call.namespace.as_deref() == Some(SLOW_NAMESPACE) => {
+                Some(delay)
+            }
             _ => None,
         });
         delays.max().filter(|_| call.writes_endpoints())
@@ -539,17 +543,17 @@ impl State {
         }
     }
 
-    fn is_open(&self, window: Window) -> bool {
-        self.windows.get(&window).is_some_and(|until| Instant::now() < *until)
+    fn is_active(&self, fault: TimedFault) -> bool {
+        self.timed_faults.get(&fault).is_some_and(|until| Instant::now() < *until)
     }
 
     /// Decides whether a fault that affects half of all requests affects this request.
-    fn strikes(&mut self, window: Window, call: &Call) -> bool {
-        if !(self.is_open(window) && self.rng.random_bool(0.5)) {
+    fn randomly_affects(&mut self, fault: TimedFault, call: &Call) -> bool {
+        if !(self.is_active(fault) && self.rng.random_bool(0.5)) {
             return false;
         }
         if is_about_leader(call) {
-            if self.lease_failures >= LEASE_FAILURES || self.lease_is_troubled() {
+            if self.lease_failures >= LEASE_FAILURES || self.lease_is_disrupted() {
                 return false;
             }
             self.lease_failures += 1;
@@ -563,16 +567,16 @@ impl State {
 
     /// Applies the active faults to a request, which may modify it. Returns a reply if the request must not reach the lab.
     fn intercept(&mut self, connection: &Connection, call: &mut Call) -> Option<Reply> {
-        let partitioned = call.is_about_lease() && self.is_open(Window::Partition(connection.process));
-        if partitioned || self.is_open(Window::Down) {
+        let partitioned = call.is_about_lease() && self.is_active(TimedFault::Partition(connection.process));
+        if partitioned || self.is_active(TimedFault::Down) {
             return Some(Reply { outcome: "unreachable".to_owned(), response: None });
         }
-        if is_about_leader(call) && self.is_open(Window::LeaseOutage) {
+        if is_about_leader(call) && self.is_active(TimedFault::LeaseOutage) {
             self.lease_failures = LEASE_FAILURES;
             return Some(Reply::rejected(500));
         }
-        let overloaded = call.writes() && !call.is_about_lease() && self.is_open(Window::Overload);
-        if overloaded || self.strikes(Window::Throttle, call) {
+        let overloaded = call.writes() && !call.is_about_lease() && self.is_active(TimedFault::Overload);
+        if overloaded || self.randomly_affects(TimedFault::Throttle, call) {
             return Some(Reply::rejected(429));
         }
         if let Some(code) = self.unreadable(&call.resource).filter(|_| !call.writes()) {
@@ -607,7 +611,7 @@ impl State {
         }
         if let Some(key) = &call.key
             && !call.is_about_lease()
-            && self.strikes(Window::Conflict, call)
+            && self.randomly_affects(TimedFault::Conflict, call)
         {
             self.annotate(&call.resource, key);
         }
@@ -624,8 +628,8 @@ impl State {
                 call.body = object.to_string().into();
                 call.parts.headers.remove("content-length");
             }
-            let rejects = |window| matches!(window, Window::Reject(name) if name == call.resource);
-            return !self.open_windows().any(rejects);
+            let rejects = |fault| matches!(fault, TimedFault::Reject(name) if name == call.resource);
+            return !self.active_faults().any(rejects);
         }
         let old = call.key.as_ref().and_then(|key| self.objects.get(&call.resource, key));
         let Some(old) =
@@ -646,8 +650,10 @@ fn is_about_leader(call: &Call) -> bool {
 }
 
 /// Checks that the code under test keeps the annotations and finalizers that other clients have added.
-fn metadata_survives(change: &Change) -> Result<(), String> {
-    let (Some(old), Some(new), true) = (&change.old, &change.new, change.by_product) else { return Ok(()) };
+fn check_foreign_metadata_is_kept(change: &Change) -> Result<(), String> {
+    let (Some(old), Some(new), true) = (&change.old, &change.new, change.by_code_under_test) else {
+        return Ok(());
+    };
     let foreign = |object: &Value| {
         let (annotations, finalizers) =
             (&object["metadata"]["annotations"], &object["metadata"]["finalizers"]);

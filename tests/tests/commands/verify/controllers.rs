@@ -34,7 +34,7 @@ async fn a_full_pool_is_not_mistaken_for_a_missing_allocation_controller() {
 }
 
 #[tokio::test]
-async fn each_missing_controller_fails_one_step_that_names_it() {
+async fn one_step_fails_for_each_missing_controller_and_names_it() {
     let lab = Lab::with(&[RECONCILE, "--nodes=2", "--zones=a,b", "--controllers=none"]).await;
     let run = lab.verify("--steps=ranges,upper-band,requested,slice-writer,endpoints-writer,mirroring --timeout=1s -o json", NO_FAULT).await;
     run.assert(

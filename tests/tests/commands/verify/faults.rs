@@ -12,28 +12,32 @@ use super::harness::{Exchange, Fault, Lab, NO_FAULT};
 type Case = (&'static str, &'static str, Fault);
 
 const NAMESPACED: &[Case] = &[
-    ("components", "0 of 2 pods ready", |exchange| install(exchange, "service-ledger", &[])),
+    ("components", "0 of 2 pods ready", |exchange| fake_unready_workload(exchange, "service-ledger", &[])),
     ("components", "2 of an older revision", |exchange| {
-        install(exchange, "service-ledger", &[]);
+        fake_unready_workload(exchange, "service-ledger", &[]);
         if exchange.is("GET", "/deployments") {
             exchange
                 .replace("/items/0/status", json!({"replicas": 3, "updatedReplicas": 1, "readyReplicas": 2}));
         }
     }),
-    ("webhook", "handled a create without one", |exchange| install(exchange, "service-webhook", &[])),
+    ("webhook", "handled a create without one", |exchange| {
+        fake_unready_workload(exchange, "service-webhook", &[])
+    }),
     ("load-balancer", "to remove a stale condition", |exchange| {
-        install(exchange, "service-load-balancer", &[]);
+        fake_unready_workload(exchange, "service-load-balancer", &[]);
     }),
-    ("load-balancer", "to remove a stale condition", |exchange| install(exchange, "service-announcer", &[])),
+    ("load-balancer", "to remove a stale condition", |exchange| {
+        fake_unready_workload(exchange, "service-announcer", &[])
+    }),
     ("endpoint-health", "to remove a stale annotation", |exchange| {
-        install(exchange, "service-endpoint-health", &[]);
+        fake_unready_workload(exchange, "service-endpoint-health", &[]);
     }),
-    ("ranges", "names the range of valid ports", |exchange| accept(exchange, "survey")),
+    ("ranges", "names the range of valid ports", |exchange| fake_successful_create(exchange, "survey")),
     ("node-port-range", "service-webhook to have the API server's", |exchange| {
-        install(exchange, "service-webhook", &["--service-node-port-range=30000-30999"]);
+        fake_unready_workload(exchange, "service-webhook", &["--service-node-port-range=30000-30999"]);
     }),
     ("node-port-range", "20000-32767", |exchange| {
-        install(exchange, "service-ledger", &["--service-node-port-range", "20000-32767"]);
+        fake_unready_workload(exchange, "service-ledger", &["--service-node-port-range", "20000-32767"]);
     }),
     ("ip-families", "10.96.0.0/16, fd00:96::/112", |exchange| {
         exchange.replace("/spec/ipFamilies", json!(["IPv4"]));
@@ -52,7 +56,9 @@ const NAMESPACED: &[Case] = &[
     ("requested", "the requested value 300", |exchange| {
         exchange.replace("/spec/ports/0/nodePort", json!(31000));
     }),
-    ("duplicates", "to be rejected as already allocated", |exchange| accept(exchange, "duplicates-rival")),
+    ("duplicates", "to be rejected as already allocated", |exchange| {
+        fake_successful_create(exchange, "duplicates-rival")
+    }),
     ("dual-stack", "an address of the other family", |exchange| {
         exchange.replace("/spec/clusterIPs/1", Value::Null);
     }),
@@ -62,7 +68,7 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("health-check-port", "to be rejected as already allocated", |exchange| {
-        accept(exchange, "health-check-port-rival");
+        fake_successful_create(exchange, "health-check-port-rival");
     }),
     ("release", "to be free again", |exchange| {
         if exchange.creates("release") && exchange.request["spec"]["ports"][0]["nodePort"].is_u64() {
@@ -80,7 +86,11 @@ const NAMESPACED: &[Case] = &[
     ("slice-writer", "an EndpointSlice for a Service", hide_slices),
     // Upstream's controller is the first writer of a slice for only one of the step's Services.
     ("slice-writer", "an EndpointSlice written by kube-controller-manager", |exchange| {
-        install(exchange, "service-controller-manager", &["--controllers=endpointslice-controller"]);
+        fake_unready_workload(
+            exchange,
+            "service-controller-manager",
+            &["--controllers=endpointslice-controller"],
+        );
         if exchange.is("GET", "endpointslice-controller-9") {
             exchange
                 .replace("/items/0/metadata/managedFields", json!([{"manager": "kube-controller-manager"}]));
@@ -92,7 +102,11 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("endpoints-writer", "an Endpoints object written by kube-controller-manager", |exchange| {
-        install(exchange, "service-controller-manager", &["--controllers=endpoints-controller"]);
+        fake_unready_workload(
+            exchange,
+            "service-controller-manager",
+            &["--controllers=endpoints-controller"],
+        );
         exchange.replace("/metadata/managedFields", json!([{"manager": "kube-controller-manager"}]));
     }),
     ("type-changes", "a node port in the upper band", |exchange| {
@@ -122,7 +136,7 @@ const NAMESPACED: &[Case] = &[
 ];
 
 const CLUSTER_SCOPED: &[Case] = &[
-    ("pool", "the full pool to reject", |exchange| accept(exchange, "pool-surplus")),
+    ("pool", "the full pool to reject", |exchange| fake_successful_create(exchange, "pool-surplus")),
     ("pool", "values of ServicePool", |exchange| {
         if exchange.creates("pool-0") {
             exchange.replace("/spec/clusterIPs/0", json!("10.96.0.9"));
@@ -138,7 +152,7 @@ const CLUSTER_SCOPED: &[Case] = &[
 ];
 
 /// Reports a rejected Service as created.
-fn accept(exchange: &mut Exchange, name: &str) {
+fn fake_successful_create(exchange: &mut Exchange, name: &str) {
     if exchange.creates(name) && exchange.code >= 400 {
         exchange.code = 201;
         exchange.response.clone_from(&exchange.request);
@@ -158,7 +172,7 @@ pub(super) fn hide_slices(exchange: &mut Exchange) {
 }
 
 /// Makes the lab look like kube-apiserver with a workload that has no ready pod.
-fn install(exchange: &mut Exchange, name: &str, args: &[&str]) {
+fn fake_unready_workload(exchange: &mut Exchange, name: &str, args: &[&str]) {
     exchange.replace("/gitVersion", json!("v1.34.3"));
     if exchange.is("GET", "/nodeportranges") {
         exchange.replace("/items", json!([]));
@@ -197,8 +211,9 @@ async fn every_step_fails_for_its_fault() {
     unknown.assert(2, &["there is no step \"typo\""]);
     let all: BTreeSet<&str> =
         unknown.err.trim().split_once("the steps are ").unwrap().1.split(", ").collect();
-    let planted: BTreeSet<&str> = NAMESPACED.iter().chain(CLUSTER_SCOPED).map(|(step, ..)| *step).collect();
-    assert_eq!(planted, all);
+    let covered_steps: BTreeSet<&str> =
+        NAMESPACED.iter().chain(CLUSTER_SCOPED).map(|(step, ..)| *step).collect();
+    assert_eq!(covered_steps, all);
     for step in all {
         assert!(include_str!("../../../../docs/verify.md").contains(&format!("| `{step}` |")), "{step}");
     }

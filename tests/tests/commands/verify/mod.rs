@@ -70,7 +70,7 @@ async fn the_allocation_controller_is_named_and_steps_without_a_node_are_skipped
 }
 
 #[tokio::test]
-async fn a_pool_of_the_cluster_is_obeyed_and_never_exhausted() {
+async fn verify_respects_an_existing_pool_and_never_exhausts_it() {
     let lab = Lab::with(&[]).await;
     let spec = json!({
         "addresses": ["10.96.16.0/24"],
@@ -97,7 +97,7 @@ async fn a_pool_of_the_cluster_is_obeyed_and_never_exhausted() {
 }
 
 #[tokio::test]
-async fn cooling_values_count_even_if_no_ledger_reports_them() {
+async fn values_that_are_cooling_down_count_as_used_even_without_a_pool_status() {
     let lab = Lab::with(&[]).await;
     let spec = json!({"nodePorts": [{"firstPort": 31000, "lastPort": 31065}], "coolDownSeconds": 600});
     lab.send("POST", &format!("{OWN}/servicepools"), pool(&spec)).await;
@@ -155,7 +155,7 @@ async fn a_deleted_namespace_is_not_a_failed_step() {
 }
 
 #[tokio::test]
-async fn the_clean_up_outlasts_an_outage() {
+async fn cleanup_is_retried_after_an_api_server_outage() {
     static HAS_FAILED: AtomicBool = AtomicBool::new(false);
     let lab = Lab::with(&[]).await;
     let restarting: Fault = |exchange| {
@@ -250,7 +250,7 @@ async fn an_interrupted_run_cleans_up() {
 }
 
 #[tokio::test]
-async fn a_later_run_removes_a_killed_run_and_spares_a_running_one() {
+async fn a_later_run_cleans_up_after_a_killed_run_but_not_after_an_active_one() {
     let lab = Lab::start().await;
     let running = lab.spawn("verify --steps=slice-writer --timeout=10m", hide_slices).await;
     running.wait_for("GET", "/endpointslices").await;

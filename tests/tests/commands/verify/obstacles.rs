@@ -102,7 +102,7 @@ async fn a_pool_may_select_by_a_label_that_admission_adds() {
 }
 
 #[tokio::test]
-async fn a_webhook_that_hides_the_node_port_range_fails_no_step() {
+async fn no_step_fails_if_a_webhook_denies_node_port_services() {
     let lab = Lab::with(&[]).await;
     let forbidden: Fault = |exchange| {
         if exchange.request["spec"]["type"] == "NodePort" {
@@ -113,7 +113,7 @@ async fn a_webhook_that_hides_the_node_port_range_fails_no_step() {
 }
 
 #[tokio::test]
-async fn every_step_is_in_every_report_of_a_denied_run() {
+async fn every_output_format_lists_all_steps_when_a_policy_denies_the_run() {
     let lab = Lab::with(&[]).await;
     let complete = lab.verify("-o json", NO_FAULT).await;
     let steps = [complete.steps("pass"), complete.steps("skip")].concat();
@@ -136,7 +136,7 @@ async fn every_step_is_in_every_report_of_a_denied_run() {
 }
 
 #[tokio::test]
-async fn a_failed_step_outweighs_a_pod_that_cannot_start() {
+async fn the_exit_status_prefers_a_failed_step_to_a_pod_that_cannot_start() {
     let lab = Lab::start().await;
     let both: Fault = |exchange| {
         deny(exchange, "Pod");

@@ -22,7 +22,7 @@ use service_tests::servers::api_server::ApiServer;
 use super::{ENCODINGS, client, samples, server};
 
 /// Asserts that two streams deliver equal events, up to the first event for which `last` returns true. Returns the number of objects seen.
-async fn agree<K: Watched>(
+async fn assert_same_events<K: Watched>(
     streams: &mut (impl Stream<Item = (WatchEvent<Lenient<K>>, WatchEvent<Lenient<K>>)> + Unpin),
     last: impl Fn(&WatchEvent<Lenient<K>>) -> bool,
 ) -> usize {
@@ -41,13 +41,13 @@ async fn agree<K: Watched>(
     }
 }
 
-/// Creates, updates, lists and deletes the sample objects of a kind, and compares the events in both encodings. If `partial` is true, the
-/// watches request only metadata.
-async fn compare<K: Watched>(server: &ApiServer, partial: bool) {
+/// Creates, updates, lists and deletes the sample objects of a kind, and compares the events in both encodings. If `metadata_only` is true,
+/// the watches request only metadata.
+async fn compare<K: Watched>(server: &ApiServer, metadata_only: bool) {
     let clients = [client(server, ENCODINGS[0]).await, client(server, ENCODINGS[1]).await];
-    let follow = || {
+    let start_watches = || {
         let [json, protobuf] = clients.each_ref().map(|(client, _)| {
-            let guard = Guard::new(K::KIND, Arc::new(()), Some(Arc::new(partial.into())));
+            let guard = Guard::new(K::KIND, Arc::new(()), Some(Arc::new(metadata_only.into())));
             // Exclude the objects named `kubernetes`, because the server updates them at any time.
             let fields = Some("metadata.name!=kubernetes".to_owned());
             events::<Lenient<K>>(client.clone(), guard, Selectors { labels: None, fields })
@@ -55,21 +55,21 @@ async fn compare<K: Watched>(server: &ApiServer, partial: bool) {
         json.zip(protobuf)
     };
     let listed = |event: &WatchEvent<_>| matches!(event, WatchEvent::ListEnds);
-    let (mut watches, samples) = (follow(), samples(K::KIND));
-    let before = agree(&mut watches, listed).await;
+    let (mut watches, samples) = (start_watches(), samples(K::KIND));
+    let before = assert_same_events(&mut watches, listed).await;
     for (collection, path, object) in &samples {
         server.send("POST", collection, object).await.unwrap();
         if let Some(status) = object.get("status") {
             server.send("PATCH", &format!("{path}/status"), &json!({"status": status})).await.unwrap();
         }
     }
-    assert_eq!(agree(&mut follow(), listed).await, before + samples.len());
+    assert_eq!(assert_same_events(&mut start_watches(), listed).await, before + samples.len());
     for (_, path, object) in &samples {
         server.send("DELETE", &format!("{path}?gracePeriodSeconds=0"), &Value::Null).await.unwrap();
         if object["metadata"]["finalizers"].is_array() {
             server.send("PATCH", path, &json!({"metadata": {"finalizers": null}})).await.unwrap();
         }
-        agree(&mut watches, |event| matches!(event, WatchEvent::Gone(_))).await;
+        assert_same_events(&mut watches, |event| matches!(event, WatchEvent::Gone(_))).await;
     }
     for ((_, responses), encoding) in clients.iter().zip(ENCODINGS) {
         assert_eq!(responses.lock()[0], encoding, "{}", K::KIND.name());
@@ -104,9 +104,9 @@ async fn lists_and_watches_agree() {
     compare::<objects::NodeWire>(&server, false).await;
     compare::<objects::ServiceWire>(&server, false).await;
     compare::<Lean<Service>>(&server, false).await;
-    for partial in [false, true] {
-        compare::<objects::SliceWire>(&server, partial).await;
-        compare::<objects::EndpointsWire>(&server, partial).await;
+    for metadata_only in [false, true] {
+        compare::<objects::SliceWire>(&server, metadata_only).await;
+        compare::<objects::EndpointsWire>(&server, metadata_only).await;
     }
     compare::<proxy::ServiceWire>(&server, false).await;
     compare::<proxy::SliceWire>(&server, false).await;

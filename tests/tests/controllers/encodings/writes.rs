@@ -28,16 +28,16 @@ fn slice(object: &Value) -> Slice {
     Slice::read(serde_json::from_value(object.clone()).unwrap(), &mut Interners::default())
 }
 
-fn creation(encoding: ContentType, kind: ObjectKind, object: &Value) -> Write {
-    let (namespace, mut shared) = ("default".into(), Interners::default());
+fn create_request(encoding: ContentType, kind: ObjectKind, object: &Value) -> Write {
+    let (namespace, mut interners) = ("default".into(), Interners::default());
     if kind == ObjectKind::Slices {
         return slices::request_as(encoding, &namespace, &SliceWrite::Create(slice(object))).unwrap();
     }
     let EndpointsWire { metadata, subsets, .. } = serde_json::from_value(object.clone()).unwrap();
     let subsets: Vec<_> =
-        subsets.into_iter().map(|subset| Subset::read(subset, &namespace, &mut shared)).collect();
+        subsets.into_iter().map(|subset| Subset::read(subset, &namespace, &mut interners)).collect();
     let [labels, annotations] =
-        [metadata.labels, metadata.annotations].map(|pairs| shared.texts.labels(&pairs.0));
+        [metadata.labels, metadata.annotations].map(|pairs| interners.texts.labels(&pairs.0));
     endpoints::put_as(encoding, &namespace, &metadata.name.into(), None, &labels, &annotations, &subsets)
         .unwrap()
 }
@@ -46,7 +46,7 @@ fn creation(encoding: ContentType, kind: ObjectKind, object: &Value) -> Write {
 ///
 /// That includes `managedFields`, which records an empty list only for a JSON write. Protobuf cannot distinguish an empty list from an
 /// absent list.
-fn content(mut object: Value) -> Value {
+fn without_generated_metadata(mut object: Value) -> Value {
     for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields"] {
         object.pointer_mut(&format!("/metadata/{field}")).map(Value::take);
     }
@@ -63,7 +63,7 @@ async fn stored_objects_and_errors_agree() {
         let mut stored = Vec::new();
         for kind in [ObjectKind::Slices, ObjectKind::Endpoints] {
             for (_, path, object) in samples(kind) {
-                let create = creation(encoding, kind, &object);
+                let create = create_request(encoding, kind, &object);
                 let reply = api.write(&create).await.unwrap().metadata;
                 assert_eq!([ContentType::of(&create.body), api.content_type()], [encoding; 2]);
                 let exists = api.write(&create).await.unwrap_err();
@@ -87,7 +87,7 @@ async fn stored_objects_and_errors_agree() {
                         assert!(matches!(update(stale).await, Err(RequestError::Conflict(_))));
                     }
                 }
-                stored.push((content(created), exists));
+                stored.push((without_generated_metadata(created), exists));
                 server.send("PATCH", &path, &json!({"metadata": {"finalizers": null}})).await.unwrap();
                 server.send("DELETE", &path, &Value::Null).await.unwrap();
             }

@@ -242,12 +242,12 @@ async fn unready_pods_and_other_namespaces_overtake_a_backlog() {
     let slices = Events::follow(&cluster.server, ALL_SLICES).await;
     cluster.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": "other"}})).await.unwrap();
     let (busy, other) = (Namespace::of(&cluster.server), Namespace(&cluster.server, "other"));
-    let overtakers = [
+    let prioritized = [
         (busy, "unready-here", false),
         (other, "unready-elsewhere", false),
         (other, "ready-elsewhere", true),
     ];
-    for (namespace, name, ready) in overtakers {
+    for (namespace, name, ready) in prioritized {
         namespace.add_pod(name, name, FIRST).await;
         namespace.set_status(name, FIRST, !ready).await;
         namespace.add_service(name, name).await;
@@ -264,9 +264,9 @@ async fn unready_pods_and_other_namespaces_overtake_a_backlog() {
     busy.add_pod("second", "queued", SECOND).await;
     eventually("the first write of the backlog", async || (slices.writes().len() > before).then_some(()))
         .await;
-    let changes = overtakers.map(|(namespace, name, ready)| namespace.set_status(name, FIRST, ready));
+    let changes = prioritized.map(|(namespace, name, ready)| namespace.set_status(name, FIRST, ready));
     let changed = futures::future::join_all(changes).await;
-    for ((_, name, ready), changed) in overtakers.into_iter().zip(changed) {
+    for ((_, name, ready), changed) in prioritized.into_iter().zip(changed) {
         slices.until_ready(name, if ready { &[FIRST] } else { &[] }).await;
         let writes = slices.writes().split_off(before);
         let position = writes.iter().position(|(service, _)| service == name).unwrap();

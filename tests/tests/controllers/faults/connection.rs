@@ -90,8 +90,8 @@ async fn a_change_is_published_when_the_watches_server_loses_etcd(#[case] is_ups
     let leader = replica("leader");
     until_both_ready(&both, "web", &[POD]).await;
     let standby = replica("standby");
-    let waits = if is_upstream { "to acquire leader lease" } else { "standing by" };
-    eventually("a standby", async || standby.output().contains(waits).then_some(())).await;
+    let standby_message = if is_upstream { "to acquire leader lease" } else { "standing by" };
+    eventually("a standby", async || standby.output().contains(standby_message).then_some(())).await;
 
     link.stop.cancel();
     let start = Instant::now();
@@ -99,8 +99,11 @@ async fn a_change_is_published_when_the_watches_server_loses_etcd(#[case] is_ups
     until_both_ready(&both, "web", &[]).await;
     println!("published after {:.1?}", start.elapsed());
     let log = leader.output();
-    let noticed = if is_upstream { "failed to renew lease" } else { "verb=\"renew\"" };
-    assert!(log.to_lowercase().contains(noticed), "the Lease did not reveal the fault: {log}");
+    let renewal_failure_message = if is_upstream { "failed to renew lease" } else { "verb=\"renew\"" };
+    assert!(
+        log.to_lowercase().contains(renewal_failure_message),
+        "the Lease did not reveal the fault: {log}"
+    );
     if !is_upstream {
         assert_eq!(log.matches("v1 Endpoints is deprecated").count(), 1, "the server's warning: {log}");
     }
@@ -108,7 +111,7 @@ async fn a_change_is_published_when_the_watches_server_loses_etcd(#[case] is_ups
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_large_list_on_its_connection_does_not_cost_the_lease() {
+async fn the_lease_is_renewed_during_a_large_list_on_the_same_connection() {
     const MEGABYTES: usize = 20;
     let server = server().await;
     for number in 0..MEGABYTES {
@@ -166,7 +169,7 @@ const CERTIFICATES: &str = "set -e
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver, kubectl and openssl"]
-async fn a_kubeconfig_of_kubectl_works_or_the_limit_is_named() {
+async fn a_kubeconfig_that_kubectl_accepts_works_or_the_error_names_the_limitation() {
     require::programs(&["kubectl", "openssl"]);
     let mut server = server().await;
     let dir = server.real_server().unwrap().directory().unwrap();
@@ -183,7 +186,7 @@ async fn a_kubeconfig_of_kubectl_works_or_the_limit_is_named() {
     let wrapped = json!({"client-certificate-data": STANDARD.encode(&certificate) + "\n", "client-key-data": STANDARD.encode(&key) + "\n"});
     let token = &server.target.token;
     let issuer = "certs/apiserver.crt";
-    for (user, authority, limit) in [
+    for (user, authority, limitation) in [
         (files("prime256v1"), issuer, None),
         (wrapped, issuer, None),
         (
@@ -209,7 +212,7 @@ async fn a_kubeconfig_of_kubectl_works_or_the_limit_is_named() {
             .unwrap();
         assert!(kubectl.status.success(), "{user}: {kubectl:?}");
         let ours = Command::new(BINARY).args(["ranges", "--kubeconfig"]).arg(&file).output().await.unwrap();
-        assert_eq!(ours.status.success(), limit.is_none(), "{user}: {ours:?}");
-        assert!(String::from_utf8_lossy(&ours.stderr).contains(limit.unwrap_or_default()), "{ours:?}");
+        assert_eq!(ours.status.success(), limitation.is_none(), "{user}: {ours:?}");
+        assert!(String::from_utf8_lossy(&ours.stderr).contains(limitation.unwrap_or_default()), "{ours:?}");
     }
 }

@@ -128,18 +128,18 @@ async fn relay(client: TcpStream, etcd: TcpStream, held: watch::Receiver<bool>) 
     tokio::spawn(connection);
     let forward = hyper::service::service_fn(move |request: Request<Incoming>| {
         let (mut sender, held) = (sender.clone(), held.clone());
-        let (is_watch, of_pods) =
+        let (is_watch, watches_pods) =
             (request.uri().path().ends_with("/Watch"), Arc::new(AtomicBool::new(false)));
-        let found = Arc::clone(&of_pods);
+        let found = Arc::clone(&watches_pods);
         let inspect = move |frame: Frame<bytes::Bytes>| {
             let names_pods = |data: &bytes::Bytes| String::from_utf8_lossy(data).contains("/registry/pods/");
             found.fetch_or(frame.data_ref().is_some_and(names_pods), SeqCst);
             frame
         };
         let delay = move |frame| {
-            let (mut held, of_pods) = (held.clone(), of_pods.load(SeqCst));
+            let (mut held, watches_pods) = (held.clone(), watches_pods.load(SeqCst));
             async move {
-                drop(held.wait_for(|held| !(*held && of_pods)).await);
+                drop(held.wait_for(|held| !(*held && watches_pods)).await);
                 frame
             }
         };
@@ -161,7 +161,7 @@ async fn relay(client: TcpStream, etcd: TcpStream, held: watch::Receiver<bool>) 
 #[case::that_was_a_standby(true)]
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_lagging_server_does_not_mislead_a_leader(#[case] warm: bool) {
+async fn a_lagging_server_does_not_mislead_a_leader(#[case] was_standby: bool) {
     let (mut server, (hold, held)) = (server().await, watch::channel(false));
     let processes = server.real_server().unwrap();
     let etcd = lagging_etcd(processes.etcd_address().unwrap(), held).await;
@@ -174,7 +174,7 @@ async fn a_lagging_server_does_not_mislead_a_leader(#[case] warm: bool) {
     let (client, path) = (Client::new(lagging.target.clone()), server.path("", "pods/old?resourceVersion=0"));
     let caches_old = async || client.get(&path).await.unwrap().1["status"]["podIP"] == OLD;
     eventually("the pod in the second server's cache", async || caches_old().await.then_some(())).await;
-    let standby = if warm { Some(ready_replica(&server, &lagging.target.url()).await) } else { None };
+    let standby = if was_standby { Some(ready_replica(&server, &lagging.target.url()).await) } else { None };
 
     hold.send_replace(true);
     namespace.add_pod("new", "web", NEW).await;

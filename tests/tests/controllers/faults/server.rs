@@ -86,7 +86,7 @@ async fn a_node_that_the_server_cannot_decode_stops_no_replica() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_takeover_does_not_read_for_each_write() {
+async fn a_new_leader_does_not_send_a_list_for_each_write() {
     const SERVICES: usize = 100;
     let server = server().await;
     let (leader, _leader_dir) = ready_replica(&server, &server.target.url()).await;
@@ -220,7 +220,7 @@ async fn retries_share_a_budget() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_large_service_holds_few_seats_of_the_server() {
+async fn the_concurrent_writes_for_a_large_service_are_limited() {
     let arrivals = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&arrivals);
     let cluster = cluster(move |request| {

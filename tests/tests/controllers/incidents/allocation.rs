@@ -15,9 +15,9 @@ pub(super) async fn full_pool(cluster: &Cluster) {
     let spec =
         json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]});
     cluster.create(SERVICES, service("spruce", &spec)).await;
-    cluster.explains("192.0.2.1", &["spruce", "assigned"]).await;
+    cluster.assert_log_explains("192.0.2.1", &["spruce", "assigned"]).await;
     cluster.create(SERVICES, service("walnut", &spec)).await;
-    cluster.explains("walnut", &["WARN", "PoolFull", "office"]).await;
+    cluster.assert_log_explains("walnut", &["WARN", "PoolFull", "office"]).await;
 }
 
 /// A node port reaches the wrong application, because its Service was deleted and another Service requested the port.
@@ -26,9 +26,9 @@ pub(super) async fn reused_node_port(cluster: &Cluster) {
     cluster.create(SERVICES, service("willow", &spec)).await;
     cluster.until_logged(&["willow", "wrote node ports"]).await;
     cluster.delete(SERVICES, "willow").await;
-    cluster.explains("30080", &["willow", "released nodePort", "service deleted"]).await;
+    cluster.assert_log_explains("30080", &["willow", "released nodePort", "service deleted"]).await;
     cluster.create(SERVICES, service("aspen", &spec)).await;
-    cluster.explains("30080", &["aspen", "recorded nodePort", "service added"]).await;
+    cluster.assert_log_explains("30080", &["aspen", "recorded nodePort", "service added"]).await;
 }
 
 /// The deletion of a ServiceCIDR does not finish, because a Service has one of its addresses.
@@ -42,5 +42,5 @@ pub(super) async fn service_cidr_in_use(cluster: &Cluster) {
     })
     .await;
     cluster.delete(SERVICE_CIDRS, "range-b").await;
-    cluster.explains("range-b", &["WARN", "ServiceCIDRInUse", "1 address", "linden"]).await;
+    cluster.assert_log_explains("range-b", &["WARN", "ServiceCIDRInUse", "1 address", "linden"]).await;
 }

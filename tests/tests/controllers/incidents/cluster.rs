@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     /// Waits for a log line with all `facts`, and checks that `logs --object` shows them. Returns the output of that command.
-    pub(super) async fn explains(&self, object: &str, facts: &[&str]) -> String {
+    pub(super) async fn assert_log_explains(&self, object: &str, facts: &[&str]) -> String {
         self.until_logged(&[&[object], facts].concat()).await;
         let (shown, _) = logs(&self.controllers.output(), &["--object", object]);
         println!("$ logs --object {object}\n{shown}");

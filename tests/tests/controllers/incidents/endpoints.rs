@@ -11,7 +11,10 @@ pub(super) async fn wrong_selector(cluster: &Cluster) {
     cluster.patch(&format!("{SERVICES}/alder"), json!({"spec": {"selector": {"app": "adler"}}})).await;
     for object in ["alder", "10.244.0.12"] {
         cluster
-            .explains(object, &["selector app=alder -> app=adler", "alder-12 (not selected)", "0 of 0 ready"])
+            .assert_log_explains(
+                object,
+                &["selector app=alder -> app=adler", "alder-12 (not selected)", "0 of 0 ready"],
+            )
             .await;
     }
 }
@@ -19,7 +22,7 @@ pub(super) async fn wrong_selector(cluster: &Cluster) {
 pub(super) async fn deleted_service(cluster: &Cluster) {
     cluster.deploy("birch", &[(21, NODE)]).await;
     cluster.delete(SERVICES, "birch").await;
-    let shown = cluster.explains("birch", &["the Service was deleted"]).await;
+    let shown = cluster.assert_log_explains("birch", &["the Service was deleted"]).await;
     assert_eq!(shown.matches("the Service was deleted").count(), 1);
 }
 
@@ -35,10 +38,12 @@ pub(super) async fn failed_node(cluster: &Cluster) {
 
     cluster.set_status("cedar-31", readiness("False")).await;
     for object in ["cedar", "node-2", "10.244.0.31"] {
-        cluster.explains(object, &["cedar-31 (its Node is not ready) at 10.244.0.31 on node-2"]).await;
+        cluster
+            .assert_log_explains(object, &["cedar-31 (its Node is not ready) at 10.244.0.31 on node-2"])
+            .await;
     }
     cluster.set_status("cedar-32", readiness("False")).await;
-    cluster.explains("cedar", &["cedar-32 (not ready)"]).await;
+    cluster.assert_log_explains("cedar", &["cedar-32 (not ready)"]).await;
 }
 
 /// A webhook denies the slice writes of three Services. A warning is logged only for the first Service.
@@ -55,11 +60,14 @@ pub(super) async fn blocked_writes(cluster: &Cluster) {
     cluster.denials.lock().clear();
     for (app, _) in apps {
         cluster
-            .explains(app, &["0 of 1 ready", "delayed=", "tries=", "admission webhook", "test.example.com"])
+            .assert_log_explains(
+                app,
+                &["0 of 1 ready", "delayed=", "tries=", "admission webhook", "test.example.com"],
+            )
             .await;
     }
     cluster.set_status("holly-42", readiness("True")).await;
-    let shown = cluster.explains("holly", &["now ready"]).await;
+    let shown = cluster.assert_log_explains("holly", &["now ready"]).await;
     assert_eq!(shown.matches("delayed=").count(), 1, "the next write is not late");
 }
 
@@ -70,8 +78,8 @@ pub(super) async fn renamed_port(cluster: &Cluster) {
         cluster.until_logged(&[&format!("joined=\"maple-{new}")]).await;
         cluster.delete(PODS, &format!("maple-{old}")).await;
     }
-    cluster.explains("maple", &["WARN", "targetPort http/TCP", "web/TCP"]).await;
-    cluster.explains("maple", &["2 of 2 ready (2 without a targetPort)"]).await;
+    cluster.assert_log_explains("maple", &["WARN", "targetPort http/TCP", "web/TCP"]).await;
+    cluster.assert_log_explains("maple", &["2 of 2 ready (2 without a targetPort)"]).await;
 
     // Adding a Service port whose target port no pod has changes no slice, but must still be logged.
     cluster.deploy("olive", &[(55, NODE), (56, NODE)]).await;
@@ -80,7 +88,7 @@ pub(super) async fn renamed_port(cluster: &Cluster) {
     cluster.until_logged(&["olive", "-> a:8080/TCP"]).await;
     let ports = json!([ports[0], {"name": "b", "port": 81, "targetPort": "admin"}]);
     cluster.patch(&format!("{SERVICES}/olive"), json!({"spec": {"ports": ports}})).await;
-    let shown = cluster.explains("olive", &["WARN", "targetPort admin/TCP", "affected=2"]).await;
+    let shown = cluster.assert_log_explains("olive", &["WARN", "targetPort admin/TCP", "affected=2"]).await;
     assert_eq!(shown.matches("lacks the targetPort").count(), 1);
 }
 
@@ -99,7 +107,7 @@ pub(super) async fn stopped_pods(cluster: &Cluster) {
         ("poplar-63", json!({"phase": "Failed", "conditions": [unready]}), "failed"),
     ] {
         cluster.set_status(pod, status).await;
-        cluster.explains("poplar", &[&format!("{pod} ({reason})")]).await;
+        cluster.assert_log_explains("poplar", &[&format!("{pod} ({reason})")]).await;
     }
 }
 
@@ -109,6 +117,6 @@ pub(super) async fn drained_node(cluster: &Cluster) {
     let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "rowan-71"}});
     cluster.create(&format!("{PODS}/rowan-71/eviction"), eviction).await;
     for object in ["10.244.0.71", "node-3"] {
-        cluster.explains(object, &["rowan-71 (terminating: EvictionByEvictionAPI)"]).await;
+        cluster.assert_log_explains(object, &["rowan-71 (terminating: EvictionByEvictionAPI)"]).await;
     }
 }
