@@ -58,7 +58,7 @@ fn created(kind: &'static KindSchema, body: &[u8]) -> Value {
     object
 }
 
-fn one_kind(c: &mut Criterion, name: &str, object: &Value, change: &Value) {
+fn bench_kind(c: &mut Criterion, name: &str, object: &Value, change: &Value) {
     let kind = schema::find("", "v1", object["kind"].as_str().unwrap()).unwrap();
     let body = object.to_string().into_bytes();
     let decoded = decode(kind, &body, Media::Json, FieldValidation::Warn).unwrap().value;
@@ -106,8 +106,8 @@ fn one_kind(c: &mut Criterion, name: &str, object: &Value, change: &Value) {
 }
 
 fn patches(c: &mut Criterion) {
-    one_kind(c, "service", &service(), &json!({"spec": {"ports": [{"port": 80, "targetPort": 8081}]}}));
-    one_kind(
+    bench_kind(c, "service", &service(), &json!({"spec": {"ports": [{"port": 80, "targetPort": 8081}]}}));
+    bench_kind(
         c,
         "pod",
         &pod(),

@@ -33,8 +33,10 @@ pub fn run(words: &[String]) -> Result<String, String> {
     let read = |path: &str| fs::read_to_string(path).map_err(|error| format!("{path}: {error}\n"));
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         Some(("connect", rest)) => connect(rest).map(|()| String::new()),
-        Some(("dns-suffix", _)) => read("/etc/resolv.conf").map(|text| listed(&text, "search")),
-        Some(("dns-server-list", _)) => read("/etc/resolv.conf").map(|text| listed(&text, "nameserver")),
+        Some(("dns-suffix", _)) => read("/etc/resolv.conf").map(|text| resolv_conf_values(&text, "search")),
+        Some(("dns-server-list", _)) => {
+            read("/etc/resolv.conf").map(|text| resolv_conf_values(&text, "nameserver"))
+        }
         Some(("etc-hosts", _)) => read("/etc/hosts"),
         Some(("entrypoint-tester", rest)) => Ok(format!("{}\n", rest.join(" "))),
         other => {
@@ -45,7 +47,7 @@ pub fn run(words: &[String]) -> Result<String, String> {
 }
 
 /// Returns the values after `keyword` in a `resolv.conf`, separated by commas.
-fn listed(text: &str, keyword: &str) -> String {
+fn resolv_conf_values(text: &str, keyword: &str) -> String {
     let lines = text.lines().filter_map(|line| line.trim().strip_prefix(keyword));
     let words: Vec<&str> = lines.flat_map(str::split_whitespace).collect();
     words.join(",") + "\n"
@@ -168,7 +170,7 @@ mod tests {
     fn resolv_conf_values_are_listed_with_commas() {
         let file =
             "search demo.svc.cluster.local svc.cluster.local\nnameserver 10.96.0.10\noptions ndots:5\n";
-        assert_eq!(listed(file, "search"), "demo.svc.cluster.local,svc.cluster.local\n");
-        assert_eq!(listed(file, "nameserver"), "10.96.0.10\n");
+        assert_eq!(resolv_conf_values(file, "search"), "demo.svc.cluster.local,svc.cluster.local\n");
+        assert_eq!(resolv_conf_values(file, "nameserver"), "10.96.0.10\n");
     }
 }

@@ -12,7 +12,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::{
     error::NetworkError,
-    layout::{self, NodePlace, host_bits, machine, shared_bits},
+    layout::{self, NodePlace, host_prefix_len, machine, node_network_prefix_len},
     leftovers::{self, LockFile},
     links::Links,
     namespace::{self, Namespace},
@@ -66,7 +66,7 @@ impl Fabric {
             .map_err(|source| NetworkError::Namespace { name: "of the host".to_owned(), source })?;
         leftovers::remove(&machine).await;
         let needed = layout::needed(&settings.nodes, &settings.service_ranges);
-        layout::free(&needed, &machine.reached().await?)?;
+        layout::check_no_overlap(&needed, &machine.route_destinations().await?)?;
         let id = std::process::id().to_string();
         let lock_file = LockFile::set(&id)?;
         let mut fabric = Self {
@@ -77,7 +77,7 @@ impl Fabric {
             pods: AtomicU64::new(0),
             _lock_file: lock_file,
         };
-        match fabric.join(settings).await {
+        match fabric.connect_nodes(settings).await {
             Ok(()) => Ok(fabric),
             Err(error) => {
                 fabric.remove().await;
@@ -86,42 +86,42 @@ impl Fabric {
         }
     }
 
-    async fn join(&mut self, settings: Settings) -> Result<(), NetworkError> {
+    async fn connect_nodes(&mut self, settings: Settings) -> Result<(), NetworkError> {
         let bridge = self.machine.bridge(&layout::bridge(&self.id)).await?;
-        let own = settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
-        for ip in own {
-            self.machine.address(bridge, machine(ip), shared_bits(ip)).await?;
+        let node_addresses = settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
+        for ip in node_addresses {
+            self.machine.address(bridge, machine(ip), node_network_prefix_len(ip)).await?;
         }
         for (number, place) in settings.nodes.iter().enumerate() {
-            let node = self.node(number, place, bridge).await?;
+            let node = self.create_node(number, place, bridge).await?;
             self.nodes.push(node);
         }
         for node in &self.nodes {
             let eth0 = node.links.index("eth0").await?;
             for other in settings.nodes.iter().filter(|other| **other != node.place) {
-                to_pods(&node.links, eth0, other).await?;
+                add_pod_routes(&node.links, eth0, other).await?;
             }
-            to_pods(&self.machine, bridge, &node.place).await?;
+            add_pod_routes(&self.machine, bridge, &node.place).await?;
         }
         let first = settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
         for range in &settings.service_ranges {
-            if let Some(by) = first.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
-                self.machine.route(*range, bridge, Some(*by)).await?;
+            if let Some(gateway) = first.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
+                self.machine.route(*range, bridge, Some(*gateway)).await?;
             }
         }
         Ok(())
     }
 
-    async fn node(&self, number: usize, place: &NodePlace, bridge: u32) -> Result<Node, NetworkError> {
+    async fn create_node(&self, number: usize, place: &NodePlace, bridge: u32) -> Result<Node, NetworkError> {
         let namespace = Namespace::make(&layout::node_namespace(&self.id, &place.name))?;
-        prepare(&namespace, true)?;
+        set_sysctls(&namespace, true)?;
         self.machine.pair(&layout::uplink(&self.id, number), &namespace, Some(bridge)).await?;
         let links = Links::of(&namespace)?;
         links.up("lo").await?;
         let eth0 = links.up("eth0").await?;
         for ip in &place.addresses {
-            links.address(eth0, *ip, shared_bits(*ip)).await?;
-            links.route(everything(*ip), eth0, Some(machine(*ip))).await?;
+            links.address(eth0, *ip, node_network_prefix_len(*ip)).await?;
+            links.route(default_route(*ip), eth0, Some(machine(*ip))).await?;
         }
         Ok(Node { place: place.clone(), namespace, links })
     }
@@ -138,8 +138,8 @@ impl Fabric {
 
     /// Returns the host's addresses in the node network.
     pub fn machine_addresses(&self) -> Vec<IpAddr> {
-        let own = self.nodes.first().into_iter().flat_map(|node| &node.place.addresses);
-        own.map(|ip| machine(*ip)).collect()
+        let node_addresses = self.nodes.first().into_iter().flat_map(|node| &node.place.addresses);
+        node_addresses.map(|ip| machine(*ip)).collect()
     }
 
     /// Creates a pod's network namespace and connects it to its node. Returns `None` if the node does not exist.
@@ -149,13 +149,13 @@ impl Fabric {
         (namespace, name): (&str, &str),
         addresses: &[IpAddr],
     ) -> Result<Option<PodLink>, NetworkError> {
-        let Some(node_number) = self.nodes.iter().position(|of| of.place.name == node) else {
+        let Some(node_number) = self.nodes.iter().position(|candidate| candidate.place.name == node) else {
             return Ok(None);
         };
         let number = self.pods.fetch_add(1, Ordering::Relaxed);
         let pod_netns = Namespace::make(&layout::pod_namespace(&self.id, number, namespace, name))?;
         let link = PodLink { namespace: pod_netns, link: format!("pod{number}"), node: node_number };
-        match self.join_pod(&link, addresses).await {
+        match self.connect_pod(&link, addresses).await {
             Ok(()) => Ok(Some(link)),
             Err(error) => {
                 self.remove_pod(&link).await;
@@ -164,23 +164,24 @@ impl Fabric {
         }
     }
 
-    async fn join_pod(&self, pod: &PodLink, addresses: &[IpAddr]) -> Result<(), NetworkError> {
+    async fn connect_pod(&self, pod: &PodLink, addresses: &[IpAddr]) -> Result<(), NetworkError> {
         let node = &self.nodes[pod.node];
-        prepare(&pod.namespace, false)?;
+        set_sysctls(&pod.namespace, false)?;
         let pod_index = node.links.pair(&pod.link, &pod.namespace, None).await?;
         let links = Links::of(&pod.namespace)?;
         links.up("lo").await?;
         let eth0 = links.up("eth0").await?;
         for ip in addresses {
-            let alone = |ip: IpAddr| IpNet::new(ip, host_bits(ip)).map_err(|_| NetworkError::Family(ip));
-            let family = |of: &&IpAddr| of.is_ipv4() == ip.is_ipv4();
+            let host_route =
+                |ip: IpAddr| IpNet::new(ip, host_prefix_len(ip)).map_err(|_| NetworkError::Family(ip));
+            let family = |candidate: &&IpAddr| candidate.is_ipv4() == ip.is_ipv4();
             let gateway = *node.place.addresses.iter().find(family).ok_or(NetworkError::Family(*ip))?;
             // The node's address is the pod's gateway, so it is added to the node's end of every pod link.
-            node.links.address(pod_index, gateway, host_bits(gateway)).await?;
-            node.links.route(alone(*ip)?, pod_index, None).await?;
-            links.address(eth0, *ip, host_bits(*ip)).await?;
-            links.route(alone(gateway)?, eth0, None).await?;
-            links.route(everything(*ip), eth0, Some(gateway)).await?;
+            node.links.address(pod_index, gateway, host_prefix_len(gateway)).await?;
+            node.links.route(host_route(*ip)?, pod_index, None).await?;
+            links.address(eth0, *ip, host_prefix_len(*ip)).await?;
+            links.route(host_route(gateway)?, eth0, None).await?;
+            links.route(default_route(*ip), eth0, Some(gateway)).await?;
         }
         Ok(())
     }
@@ -208,17 +209,17 @@ impl Fabric {
 }
 
 /// Adds routes to a node's pod ranges through the node's address.
-async fn to_pods(links: &Links, link: u32, node: &NodePlace) -> Result<(), NetworkError> {
+async fn add_pod_routes(links: &Links, link: u32, node: &NodePlace) -> Result<(), NetworkError> {
     for range in &node.pod_ranges {
-        if let Some(by) = node.addresses.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
-            links.route(*range, link, Some(*by)).await?;
+        if let Some(gateway) = node.addresses.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
+            links.route(*range, link, Some(*gateway)).await?;
         }
     }
     Ok(())
 }
 
-fn everything(of: IpAddr) -> IpNet {
-    match of {
+fn default_route(address: IpAddr) -> IpNet {
+    match address {
         IpAddr::V4(_) => IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0)),
         IpAddr::V6(_) => IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::UNSPECIFIED, 0)),
     }
@@ -226,7 +227,7 @@ fn everything(of: IpAddr) -> IpNet {
 
 /// Sets a namespace's sysctls. Addresses are usable without duplicate address detection, routing may be asymmetric, and a node forwards
 /// packets.
-fn prepare(namespace: &Namespace, node: bool) -> Result<(), NetworkError> {
+fn set_sysctls(namespace: &Namespace, node: bool) -> Result<(), NetworkError> {
     let mut settings = vec![("net/ipv4/conf/all/rp_filter", "0"), ("net/ipv4/conf/default/rp_filter", "0")];
     if node {
         settings.push(("net/ipv4/ip_forward", "1"));

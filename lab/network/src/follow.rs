@@ -131,9 +131,9 @@ struct PodsState {
     local: Local,
     joined: RwLock<HashMap<Key, ConnectedPod>>,
     resolver: OnceLock<IpAddr>,
-    choices: AtomicUsize,
+    round_robin_counter: AtomicUsize,
     /// Notified whenever a container starts.
-    begun: watch::Sender<()>,
+    container_started: watch::Sender<()>,
     exits: mpsc::UnboundedSender<PodTermination>,
     exited: Mutex<mpsc::UnboundedReceiver<PodTermination>>,
     /// The logs of pods that have terminated but are not deleted yet.
@@ -148,8 +148,8 @@ impl Pods {
             local,
             joined: RwLock::default(),
             resolver: OnceLock::new(),
-            choices: AtomicUsize::new(0),
-            begun: watch::Sender::new(()),
+            round_robin_counter: AtomicUsize::new(0),
+            container_started: watch::Sender::new(()),
             exits,
             exited: Mutex::new(exited),
             ended: RwLock::default(),
@@ -161,7 +161,7 @@ impl Pods {
         &self.0.local
     }
 
-    fn of<T>(&self, namespace: &str, name: &str, what: impl FnOnce(&ConnectedPod) -> T) -> Option<T> {
+    fn with_pod<T>(&self, namespace: &str, name: &str, what: impl FnOnce(&ConnectedPod) -> T) -> Option<T> {
         let pods = self.0.joined.read();
         pods.get(&(namespace.to_owned(), name.to_owned())).map(what)
     }
@@ -169,7 +169,7 @@ impl Pods {
     /// Returns the environment in which a container's commands run. An empty name selects the pod's first container.
     pub(crate) fn place(&self, namespace: &str, name: &str, container: &str) -> Option<Place> {
         let resolver = self.resolver().map(|ip| dns::resolver_file(ip, namespace));
-        self.of(namespace, name, |pod| {
+        self.with_pod(namespace, name, |pod| {
             let container = pod.container(container)?;
             Some(Place {
                 namespace: pod.namespace.clone(),
@@ -185,7 +185,7 @@ impl Pods {
 
     /// Returns whether the pod is connected to the network but has no container with this name.
     pub(crate) fn lacks_container(&self, namespace: &str, name: &str, container: &str) -> bool {
-        self.of(namespace, name, |pod| pod.container(container).is_none()).unwrap_or_default()
+        self.with_pod(namespace, name, |pod| pod.container(container).is_none()).unwrap_or_default()
     }
 
     /// Calls `read` with a pod's container, or with the pod's first container if the name is empty.
@@ -195,7 +195,7 @@ impl Pods {
         container: &str,
         read: impl FnOnce(&Container) -> T,
     ) -> Option<T> {
-        self.of(namespace, name, |pod| pod.container(container).map(read))?
+        self.with_pod(namespace, name, |pod| pod.container(container).map(read))?
     }
 
     /// Reports that a container has terminated because its command could not be started.
@@ -210,16 +210,16 @@ impl Pods {
         (namespace, name): (&str, &str),
         container: &str,
     ) -> Option<(Namespace, IpAddr)> {
-        let mut begun = self.0.begun.subscribe();
+        let mut container_started = self.0.container_started.subscribe();
         loop {
-            let place = self.of(namespace, name, |pod| {
+            let place = self.with_pod(namespace, name, |pod| {
                 let address = pod.addresses.first().copied()?;
                 pod.running.contains_key(container).then(|| (pod.node.clone(), address))
             });
             if let Some(Some(place)) = place {
                 return Some(place);
             }
-            begun.changed().await.ok()?;
+            container_started.changed().await.ok()?;
         }
     }
 
@@ -227,9 +227,10 @@ impl Pods {
     pub(crate) async fn catch_up(&self, namespace: &str, name: &str) {
         let pod = self.local().get(PODS, namespace, name).unwrap_or_default();
         if text(&pod, "/status/phase") == "Running" {
-            let mut begun = self.0.begun.subscribe();
-            let joined =
-                async { while self.log(namespace, name).is_none() && begun.changed().await.is_ok() {} };
+            let mut container_started = self.0.container_started.subscribe();
+            let joined = async {
+                while self.log(namespace, name).is_none() && container_started.changed().await.is_ok() {}
+            };
             let _ = timeout(SETUP_TIMEOUT, joined).await;
         }
     }
@@ -241,13 +242,13 @@ impl Pods {
 
     /// Returns the next value of a counter, for round-robin selection.
     pub(crate) fn choice(&self) -> usize {
-        self.0.choices.fetch_add(1, Ordering::Relaxed)
+        self.0.round_robin_counter.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns a pod's log, even after the pod has terminated.
     pub(crate) fn log(&self, namespace: &str, name: &str) -> Option<Arc<Log>> {
         let ended = || self.0.ended.read().get(&(namespace.to_owned(), name.to_owned())).cloned();
-        self.of(namespace, name, |pod| Arc::clone(&pod.log)).or_else(ended)
+        self.with_pod(namespace, name, |pod| Arc::clone(&pod.log)).or_else(ended)
     }
 
     /// Waits for the next container exit or pod eviction, and returns it with the pod's namespace and name.
@@ -266,14 +267,14 @@ impl Pods {
 /// Fails if the API server does not serve pods or Services.
 pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) -> Result<(), ApiError> {
     let local = pods.local();
-    let _names = names(local, fabric, pods).await;
+    let _dns_tasks = start_dns(local, fabric, pods).await;
     let nodes = fabric.nodes();
     let follower = Follower { fabric, nodes, pods };
     loop {
         let (_, mut services) = local.list_and_watch(SERVICES)?;
         let (listed, mut watch) = local.list_and_watch(PODS)?;
         let listed: Vec<Value> = listed.iter().map(|pod| parse(&pod.body)).collect();
-        follower.keep_only(&listed).await;
+        follower.forget_unlisted_pods(&listed).await;
         for pod in &listed {
             follower.sync_pod(pod).await;
         }
@@ -303,7 +304,7 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
 }
 
 /// Starts the DNS server and creates its Service.
-async fn names(local: &Local, fabric: &Fabric, pods: &Pods) -> Option<JoinSet<()>> {
+async fn start_dns(local: &Local, fabric: &Fabric, pods: &Pods) -> Option<JoinSet<()>> {
     let addresses = fabric.machine_addresses();
     let serving = match dns::serve(local, &addresses).await {
         Ok(serving) => serving,
@@ -333,7 +334,7 @@ struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    async fn keep_only(&self, listed: &[Value]) {
+    async fn forget_unlisted_pods(&self, listed: &[Value]) {
         let connected: Vec<Key> = self.pods.0.joined.read().keys().cloned().collect();
         for gone in connected.iter().filter(|connected| !listed.iter().any(|pod| key(pod) == **connected)) {
             self.forget(gone).await;
@@ -343,7 +344,7 @@ impl Follower<'_> {
 
     /// Removes the network and the log of a deleted pod.
     async fn forget(&self, key: &Key) {
-        self.leave(key).await;
+        self.disconnect_pod(key).await;
         self.pods.0.ended.write().remove(key);
     }
 
@@ -370,23 +371,23 @@ impl Follower<'_> {
         let ended = matches!(text(pod, "/status/phase"), "Succeeded" | "Failed");
         let same = |joined: &ConnectedPod| joined.uid == meta(pod, "uid") && joined.addresses == addresses;
         if !ended && self.pods.0.joined.read().get(&key).is_some_and(same) {
-            return self.run(&key, pod);
+            return self.sync_containers(&key, pod);
         }
         if ended {
             // The log must stay readable while the pod's network is removed.
             if let Some(log) = self.pods.log(&key.0, &key.1) {
                 self.pods.0.ended.write().insert(key.clone(), log);
             }
-            return self.leave(&key).await;
+            return self.disconnect_pod(&key).await;
         }
         self.forget(&key).await;
         if addresses.is_empty() {
             return;
         }
-        match self.join(&key, pod, addresses).await {
+        match self.connect_pod(&key, pod, addresses).await {
             Ok(Some(joined)) => {
                 self.pods.0.joined.write().insert(key.clone(), joined);
-                self.run(&key, pod);
+                self.sync_containers(&key, pod);
             }
             Ok(None) => {}
             Err(error) => {
@@ -395,15 +396,15 @@ impl Follower<'_> {
         }
     }
 
-    async fn join(
+    async fn connect_pod(
         &self,
         key: &Key,
         pod: &Value,
         addresses: Vec<IpAddr>,
     ) -> Result<Option<ConnectedPod>, crate::NetworkError> {
         let node = text(pod, "/spec/nodeName");
-        let on_node = pod.pointer("/spec/hostNetwork").and_then(Value::as_bool).unwrap_or_default();
-        let (link, namespace) = if on_node {
+        let host_network = pod.pointer("/spec/hostNetwork").and_then(Value::as_bool).unwrap_or_default();
+        let (link, namespace) = if host_network {
             (None, self.nodes.get(node).cloned())
         } else {
             let link = self.fabric.pod(node, (&key.0, &key.1), &addresses).await?;
@@ -414,8 +415,10 @@ impl Follower<'_> {
             return Ok(None);
         };
         // A `hostNetwork` pod has the hostname of its node.
-        let own = Some(text(pod, "/spec/hostname")).filter(|own| !own.is_empty()).unwrap_or(&key.1);
-        let host = if on_node { text(pod, "/spec/nodeName") } else { own }.to_owned();
+        let pod_hostname = Some(text(pod, "/spec/hostname"))
+            .filter(|pod_hostname| !pod_hostname.is_empty())
+            .unwrap_or(&key.1);
+        let host = if host_network { text(pod, "/spec/nodeName") } else { pod_hostname }.to_owned();
         let service_links = self.service_links(pod);
         Ok(Some(ConnectedPod {
             uid: meta(pod, "uid").to_owned(),
@@ -435,8 +438,8 @@ impl Follower<'_> {
     }
 
     /// Starts the containers that the pod's status shows as running, and stops the containers that have terminated or restarted.
-    fn run(&self, key: &Key, pod: &Value) {
-        let runs: HashMap<String, u64> = statuses(pod).filter_map(running).collect();
+    fn sync_containers(&self, key: &Key, pod: &Value) {
+        let restart_counts: HashMap<String, u64> = statuses(pod).filter_map(running).collect();
         let services = match serving::default_server(pod) {
             Some(_) => self.pods.local().list(SERVICES, Some(&key.0)),
             None => Vec::new(),
@@ -448,7 +451,7 @@ impl Follower<'_> {
         let uploads = joined.uploads.clone();
         for container in &mut joined.containers {
             let run = joined.running.get(&container.name);
-            if run.is_some_and(|run| runs.get(&container.name) != Some(&run.restarts)) {
+            if run.is_some_and(|run| restart_counts.get(&container.name) != Some(&run.restarts)) {
                 joined.running.remove(&container.name);
                 container.reset();
             }
@@ -456,7 +459,7 @@ impl Follower<'_> {
         joined.labels = pod["metadata"]["labels"].clone();
         joined.open_undeclared_ports(&services);
         let new: Vec<(String, u64)> =
-            runs.into_iter().filter(|(name, _)| !joined.running.contains_key(name)).collect();
+            restart_counts.into_iter().filter(|(name, _)| !joined.running.contains_key(name)).collect();
         if new.is_empty() {
             return;
         }
@@ -481,11 +484,11 @@ impl Follower<'_> {
                 joined.open_undeclared_ports(&services);
             }
         }
-        self.pods.0.begun.send_replace(());
+        self.pods.0.container_started.send_replace(());
     }
 
     /// Stops a pod's containers and removes its network.
-    async fn leave(&self, key: &Key) {
+    async fn disconnect_pod(&self, key: &Key) {
         let Some(gone) = self.pods.0.joined.write().remove(key) else { return };
         gone.log.close();
         drop(gone.running);

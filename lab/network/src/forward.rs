@@ -39,7 +39,7 @@ const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const CHANNELS: [&str; 2] = ["v4.channel.k8s.io", PROTOCOL];
 const CHUNK: usize = 32 * 1024;
 /// The maximum number of ports in one request.
-const PORTS: usize = 100;
+const MAX_PORTS: usize = 100;
 /// The number of frames that a channel buffers.
 const CHANNEL_CAPACITY: usize = 8;
 
@@ -85,14 +85,14 @@ pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Para
 /// Returns the ports that a request lists, in order.
 fn ports(query: &Parameters) -> Result<Vec<u16>, String> {
     let all = query.all("ports").flat_map(|text| text.split(','));
-    let one = |text: &str| {
+    let parse_port = |text: &str| {
         text.parse()
             .ok()
             .filter(|port| *port > 0)
             .ok_or_else(|| format!("ports: {text:?} is not a valid port"))
     };
-    let ports: Vec<u16> = all.map(one).collect::<Result<_, _>>()?;
-    if ports.len() > PORTS { Err(format!("ports: more than {PORTS}")) } else { Ok(ports) }
+    let ports: Vec<u16> = all.map(parse_port).collect::<Result<_, _>>()?;
+    if ports.len() > MAX_PORTS { Err(format!("ports: more than {MAX_PORTS}")) } else { Ok(ports) }
 }
 
 fn over_spdy(mut request: Request, namespace: Namespace) -> Response {
@@ -119,7 +119,7 @@ async fn tunnel(socket: WebSocket, stream: DuplexStream) {
         }
         let _ = writer.shutdown().await;
     };
-    let back = async {
+    let from_pod = async {
         let mut buffer = vec![0; CHUNK];
         while let Ok(length) = reader.read(&mut buffer).await {
             if length == 0 || to.send(Message::Binary(buffer[..length].to_vec().into())).await.is_err() {
@@ -129,12 +129,12 @@ async fn tunnel(socket: WebSocket, stream: DuplexStream) {
         let _ = to.send(Message::Close(None)).await;
     };
     // The session ends when the client disconnects. Wait for both directions, so that the session's remaining output is sent.
-    tokio::join!(to_pod, back);
+    tokio::join!(to_pod, from_pod);
 }
 
 /// The two streams of a connection, held until both are open.
 #[derive(Default)]
-struct Halves {
+struct StreamPair {
     error: Option<Stream>,
     data: Option<Stream>,
 }
@@ -144,19 +144,19 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(io: T, namespace: Nam
     let mut connections = JoinSet::new();
     let run = async {
         let mut session = Session::new(io)?;
-        let mut halves: HashMap<String, Halves> = HashMap::new();
+        let mut pending_pairs: HashMap<String, StreamPair> = HashMap::new();
         while let Some(stream) = session.next().await? {
             while connections.try_join_next().is_some() {}
             let id = stream.header("requestid").or(stream.header("port")).unwrap_or_default().to_owned();
-            let half = halves.entry(id.clone()).or_default();
+            let pair = pending_pairs.entry(id.clone()).or_default();
             match stream.header("streamtype") {
-                Some("error") => half.error = Some(stream),
-                Some("data") => half.data = Some(stream),
+                Some("error") => pair.error = Some(stream),
+                Some("data") => pair.data = Some(stream),
                 _ => stream.outgoing.finish().await,
             }
-            if half.error.is_some()
-                && half.data.is_some()
-                && let Some(Halves { error: Some(error), data: Some(data) }) = halves.remove(&id)
+            if pair.error.is_some()
+                && pair.data.is_some()
+                && let Some(StreamPair { error: Some(error), data: Some(data) }) = pending_pairs.remove(&id)
             {
                 connections.spawn(connect(namespace.clone(), error.outgoing, data));
             }
@@ -211,7 +211,7 @@ async fn relay(
         let _ = to.shutdown().await;
         std::future::pending::<()>().await;
     };
-    let back = async {
+    let from_pod = async {
         let mut buffer = vec![0; CHUNK];
         loop {
             let length = from.read(&mut buffer).await?;
@@ -222,7 +222,7 @@ async fn relay(
     };
     tokio::select! {
         () = to_pod => Ok(()),
-        done = back => done,
+        done = from_pod => done,
     }
 }
 
@@ -262,13 +262,13 @@ async fn channels(socket: WebSocket, namespace: Namespace, ports: Vec<u16>) {
     let (out, mut queue) = mpsc::channel::<Message>(CHANNEL_CAPACITY);
     let mut readers = Vec::new();
     let mut connections = JoinSet::new();
-    for (place, port) in (0u8..).zip(ports) {
+    for (port_index, port) in (0u8..).zip(ports) {
         let (reader, incoming) = mpsc::channel(CHANNEL_CAPACITY);
         readers.push(reader);
         let (namespace, out) = (namespace.clone(), out.clone());
         connections.spawn(async move {
-            let data = Channel { number: place * 2, out: out.clone() };
-            let error = Channel { number: place * 2 + 1, out };
+            let data = Channel { number: port_index * 2, out: out.clone() };
+            let error = Channel { number: port_index * 2 + 1, out };
             for channel in [&data, &error] {
                 channel.send(port.to_le_bytes().to_vec()).await;
             }
@@ -316,7 +316,7 @@ mod tests {
     fn ports_are_read_from_the_query() {
         assert_eq!(ports(&Parameters::of("ports=80&ports=8080,9090")), Ok(vec![80, 8080, 9090]));
         assert_eq!(ports(&Parameters::of("")), Ok(Vec::new()));
-        for wrong in ["ports=0", "ports=x", "ports=65536", &"ports=1&".repeat(PORTS + 1)] {
+        for wrong in ["ports=0", "ports=x", "ports=65536", &"ports=1&".repeat(MAX_PORTS + 1)] {
             assert!(ports(&Parameters::of(wrong)).is_err(), "{wrong}");
         }
     }

@@ -10,8 +10,8 @@ use crate::error::NetworkError;
 const MACHINE_V4: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 50);
 const MACHINE_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x50);
 /// The prefix length of the node network.
-const NODES_V4: u8 = 24;
-const NODES_V6: u8 = 64;
+const NODE_PREFIX_LEN_V4: u8 = 24;
+const NODE_PREFIX_LEN_V6: u8 = 64;
 /// The maximum number of nodes. With more nodes, a node's address would collide with the host's address.
 const MAX_NODES: usize = 30;
 /// The maximum length of a namespace's name. The name is used as a file name, so it stays well below the length limit for file names.
@@ -45,38 +45,38 @@ pub(crate) fn uplink(id: &str, node: usize) -> String {
 
 /// Returns the name of a node's network namespace.
 pub(crate) fn node_namespace(id: &str, name: &str) -> String {
-    cut(format!("{}{name}", prefix(id)))
+    truncate_name(format!("{}{name}", prefix(id)))
 }
 
 /// Returns the name of a pod's network namespace. The number distinguishes successive pods with the same name.
 pub(crate) fn pod_namespace(id: &str, number: u64, namespace: &str, name: &str) -> String {
-    cut(format!("{}pod{number}-{namespace}-{name}", prefix(id)))
+    truncate_name(format!("{}pod{number}-{namespace}-{name}", prefix(id)))
 }
 
-fn cut(mut name: String) -> String {
+fn truncate_name(mut name: String) -> String {
     name.truncate(MAX_NAME_LENGTH);
     name
 }
 
-/// Returns the host's address in the IP family of `of`.
-pub(crate) const fn machine(of: IpAddr) -> IpAddr {
-    match of {
+/// Returns the host's address in the IP family of `address`.
+pub(crate) const fn machine(address: IpAddr) -> IpAddr {
+    match address {
         IpAddr::V4(_) => IpAddr::V4(MACHINE_V4),
         IpAddr::V6(_) => IpAddr::V6(MACHINE_V6),
     }
 }
 
-/// Returns the prefix length of the node network in the IP family of `of`.
-pub(crate) const fn shared_bits(of: IpAddr) -> u8 {
-    match of {
-        IpAddr::V4(_) => NODES_V4,
-        IpAddr::V6(_) => NODES_V6,
+/// Returns the prefix length of the node network in the IP family of `address`.
+pub(crate) const fn node_network_prefix_len(address: IpAddr) -> u8 {
+    match address {
+        IpAddr::V4(_) => NODE_PREFIX_LEN_V4,
+        IpAddr::V6(_) => NODE_PREFIX_LEN_V6,
     }
 }
 
 /// Returns the prefix length of a single address.
-pub(crate) const fn host_bits(of: IpAddr) -> u8 {
-    match of {
+pub(crate) const fn host_prefix_len(address: IpAddr) -> u8 {
+    match address {
         IpAddr::V4(_) => 32,
         IpAddr::V6(_) => 128,
     }
@@ -84,10 +84,12 @@ pub(crate) const fn host_bits(of: IpAddr) -> u8 {
 
 /// Returns the networks that a lab with these nodes and Service ranges needs exclusively.
 pub(crate) fn needed(nodes: &[NodePlace], services: &[IpNet]) -> Vec<IpNet> {
-    let own = nodes.first().into_iter().flat_map(|node| &node.addresses);
-    let own = own.filter_map(|ip| IpNet::new(machine(*ip), shared_bits(*ip)).ok()).map(|net| net.trunc());
+    let node_networks = nodes.first().into_iter().flat_map(|node| &node.addresses);
+    let node_networks = node_networks
+        .filter_map(|ip| IpNet::new(machine(*ip), node_network_prefix_len(*ip)).ok())
+        .map(|net| net.trunc());
     let pods = nodes.iter().flat_map(|node| &node.pod_ranges);
-    own.chain(pods.copied()).chain(services.iter().copied()).collect()
+    node_networks.chain(pods.copied()).chain(services.iter().copied()).collect()
 }
 
 /// Checks that there is at least one node, and not more than the limit.
@@ -100,18 +102,18 @@ pub(crate) fn check(nodes: &[NodePlace]) -> Result<(), NetworkError> {
 }
 
 /// Checks that the lab's networks overlap none of the existing routes. Default routes are ignored.
-pub(crate) fn free(needed: &[IpNet], there: &[IpNet]) -> Result<(), NetworkError> {
+pub(crate) fn check_no_overlap(needed: &[IpNet], host_routes: &[IpNet]) -> Result<(), NetworkError> {
     for wanted in needed {
-        let meets = |net: &&IpNet| {
+        let overlaps = |net: &&IpNet| {
             net.prefix_len() > 0 && (net.contains(&wanted.network()) || wanted.contains(&net.network()))
         };
-        if let Some(there) = there.iter().find(meets) {
-            let hint = if there.addr() == machine(there.addr()) || there.contains(&machine(there.addr())) {
+        if let Some(route) = host_routes.iter().find(overlaps) {
+            let hint = if route.addr() == machine(route.addr()) || route.contains(&machine(route.addr())) {
                 "another lab is running with --network, or the host's network uses these addresses"
             } else {
                 "choose another --service-cluster-ip-range, or omit --network"
             };
-            return Err(NetworkError::Taken { wanted: *wanted, there: *there, hint });
+            return Err(NetworkError::Taken { wanted: *wanted, there: *route, hint });
         }
     }
     Ok(())
@@ -140,10 +142,10 @@ mod tests {
     #[case(&["192.168.0.0/16"], false)]
     #[case(&["10.244.1.7/32"], false)]
     #[case(&["10.100.0.0/16"], false)]
-    fn networks_that_overlap_a_host_route_are_rejected(#[case] there: &[&str], #[case] fits: bool) {
+    fn networks_that_overlap_a_host_route_are_rejected(#[case] host_routes: &[&str], #[case] fits: bool) {
         let needed = needed(&[node()], &nets(&["10.96.0.0/12"]));
         assert_eq!(needed, nets(&["192.168.10.0/24", "10.244.1.0/24", "10.96.0.0/12"]));
-        assert_eq!(free(&needed, &nets(there)).is_ok(), fits);
+        assert_eq!(check_no_overlap(&needed, &nets(host_routes)).is_ok(), fits);
     }
 
     #[test]

@@ -48,8 +48,8 @@ impl Drop for LockFile {
 pub(crate) async fn remove(links: &Links) {
     for entry in fs::read_dir(LOCK_DIRECTORY).into_iter().flatten().flatten() {
         let id = entry.file_name().to_string_lossy().into_owned();
-        let free = File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok());
-        if !free {
+        let is_unlocked = File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok());
+        if !is_unlocked {
             continue;
         }
         let namespaces = namespace::remove_all(&layout::prefix(&id));

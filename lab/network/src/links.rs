@@ -114,15 +114,20 @@ impl Links {
         request.execute().await.map_err(failed(format!("address {ip}/{bits}")))
     }
 
-    /// Adds a route to a network, either directly over a link or through the gateway `by`.
-    pub(crate) async fn route(&self, to: IpNet, link: u32, by: Option<IpAddr>) -> Result<(), NetworkError> {
-        let wrong = |_| NetworkError::Family(to.network());
+    /// Adds a route to a network, either directly over a link or through `gateway`.
+    pub(crate) async fn route(
+        &self,
+        to: IpNet,
+        link: u32,
+        gateway: Option<IpAddr>,
+    ) -> Result<(), NetworkError> {
+        let family_error = |_| NetworkError::Family(to.network());
         let mut route = RouteMessageBuilder::<IpAddr>::new()
             .output_interface(link)
             .destination_prefix(to.network(), to.prefix_len())
-            .map_err(wrong)?;
-        match by {
-            Some(by) => route = route.gateway(by).map_err(wrong)?,
+            .map_err(family_error)?;
+        match gateway {
+            Some(gateway) => route = route.gateway(gateway).map_err(family_error)?,
             // The kernel looks up gateways among the routes with link scope.
             None => route = route.scope(RouteScope::Link),
         }
@@ -131,7 +136,7 @@ impl Links {
     }
 
     /// Returns the destinations of all routes, in both IP families.
-    pub(crate) async fn reached(&self) -> Result<Vec<IpNet>, NetworkError> {
+    pub(crate) async fn route_destinations(&self) -> Result<Vec<IpNet>, NetworkError> {
         let mut all = Vec::new();
         for any in [IpAddr::from([0; 4]), IpAddr::from([0; 16])] {
             let message = match any {
@@ -154,6 +159,6 @@ fn destination(route: &RouteMessage) -> Option<IpNet> {
         _ => None,
     })?;
     // Multicast and link-local routes cannot conflict with the lab's networks.
-    let own = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()) || ip.is_multicast();
-    IpNet::new(ip, route.header.destination_prefix_length).ok().filter(|_| !own)
+    let cannot_conflict = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()) || ip.is_multicast();
+    IpNet::new(ip, route.header.destination_prefix_length).ok().filter(|_| !cannot_conflict)
 }

@@ -51,7 +51,7 @@ impl Log {
     /// Returns the lines after line `number`, and the log's progress.
     pub(crate) fn after(&self, number: u64) -> (Vec<(Timestamp, String)>, Written) {
         let lines = self.lines.lock();
-        let new = lines.iter().filter(|(of, ..)| *of > number);
+        let new = lines.iter().filter(|(line_number, ..)| *line_number > number);
         (new.map(|(_, time, line)| (*time, line.clone())).collect(), *self.written.borrow())
     }
 

@@ -38,8 +38,8 @@ impl Namespace {
             let path = path.as_path();
             join(scope.spawn(move || -> io::Result<()> {
                 unshare(CloneFlags::CLONE_NEWNET)?;
-                let own = Some("/proc/thread-self/ns/net");
-                mount(own, path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+                let thread_namespace = Some("/proc/thread-self/ns/net");
+                mount(thread_namespace, path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
                 Ok(())
             }))
         });

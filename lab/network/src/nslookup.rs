@@ -16,7 +16,7 @@ use hickory_proto::{
 pub const NAME: &str = "nslookup";
 const PORT: u16 = 53;
 const TIMEOUT: Duration = Duration::from_secs(5);
-const DATAGRAM: usize = 4096;
+const MAX_DATAGRAM_BYTES: usize = 4096;
 
 /// Looks up the name in the arguments and returns the output.
 ///
@@ -79,8 +79,8 @@ impl Resolver {
             return vec![name.to_owned()];
         }
         let mut all: Vec<String> = self.search.iter().map(|domain| format!("{name}.{domain}")).collect();
-        let place = if name.matches('.').count() >= self.dots { 0 } else { all.len() };
-        all.insert(place, name.to_owned());
+        let position = if name.matches('.').count() >= self.dots { 0 } else { all.len() };
+        all.insert(position, name.to_owned());
         all
     }
 }
@@ -91,13 +91,13 @@ fn look_up(server: IpAddr, name: &str) -> Result<String, String> {
         let answer = send_query(server, name, kind).map_err(|error| error.to_string())?;
         match answer.metadata.response_code {
             ResponseCode::NoError => text += &format_records(&answer.answers),
-            code => return Err(words(code)),
+            code => return Err(response_code_text(code)),
         }
     }
     Ok(text)
 }
 
-fn words(code: ResponseCode) -> String {
+fn response_code_text(code: ResponseCode) -> String {
     match code {
         ResponseCode::NXDomain => "NXDOMAIN".to_owned(),
         ResponseCode::ServFail => "SERVFAIL".to_owned(),
@@ -108,14 +108,14 @@ fn words(code: ResponseCode) -> String {
 fn send_query(server: IpAddr, name: &str, kind: RecordType) -> io::Result<Message> {
     let mut request = Message::query();
     request.metadata.recursion_desired = true;
-    let whole = format!("{}.", name.trim_end_matches('.'));
-    request.add_query(Query::query(Name::from_ascii(whole).map_err(io::Error::other)?, kind));
+    let fully_qualified = format!("{}.", name.trim_end_matches('.'));
+    request.add_query(Query::query(Name::from_ascii(fully_qualified).map_err(io::Error::other)?, kind));
     let any: IpAddr = if server.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.connect((server, PORT))?;
     socket.send(&request.to_vec().map_err(io::Error::other)?)?;
-    let mut buffer = [0; DATAGRAM];
+    let mut buffer = [0; MAX_DATAGRAM_BYTES];
     let length = socket.recv(&mut buffer)?;
     Message::from_vec(&buffer[..length]).map_err(io::Error::other)
 }

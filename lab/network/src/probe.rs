@@ -33,7 +33,7 @@ const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-probe/1.36");
 const SERVING: u8 = 1;
 
 /// The network namespace from which a probe connects, and the pod's address.
-struct From {
+struct ProbeRoute {
     node: Namespace,
     ip: IpAddr,
 }
@@ -51,22 +51,23 @@ impl Pods {
     ) -> Result<(), String> {
         let seconds = probe.get("timeoutSeconds").and_then(Value::as_u64).unwrap_or(1).max(1);
         let time_limit = Duration::from_secs(seconds);
-        let of = container.get("name").and_then(Value::as_str).unwrap_or_default();
-        let running_target = timeout(time_limit, self.running_target((namespace, name), of)).await;
+        let container_name = container.get("name").and_then(Value::as_str).unwrap_or_default();
+        let running_target =
+            timeout(time_limit, self.running_target((namespace, name), container_name)).await;
         let (node, ip) = running_target.ok().flatten().ok_or("the container is not running")?;
         if let Some(command) = probe.pointer("/exec/command").and_then(Value::as_array) {
             let command: Vec<&str> = command.iter().filter_map(Value::as_str).collect();
-            let place = self.place(namespace, name, of).ok_or("the container is not running")?;
+            let place = self.place(namespace, name, container_name).ok_or("the container is not running")?;
             return execute(place, &command, time_limit).await;
         }
-        let from = From { node, ip };
+        let route = ProbeRoute { node, ip };
         if let Some(get) = probe.get("httpGet") {
-            http(&from, get, container, time_limit).await
+            http(&route, get, container, time_limit).await
         } else if let Some(socket) = probe.get("tcpSocket") {
-            let to = address(&from, socket, container)?;
-            dial(&from.node, to, time_limit).await.map(|_| ())
-        } else if let Some(asked) = probe.get("grpc") {
-            grpc(&from, asked, time_limit).await
+            let to = address(&route, socket, container)?;
+            dial(&route.node, to, time_limit).await.map(|_| ())
+        } else if let Some(handler) = probe.get("grpc") {
+            grpc(&route, handler, time_limit).await
         } else {
             Err("missing probe handler".to_owned())
         }
@@ -74,14 +75,14 @@ impl Pods {
 }
 
 /// Returns the target of an HTTP or TCP handler. The host defaults to the pod's address, and the port is a number or a name.
-fn address(from: &From, handler: &Value, container: &Value) -> Result<SocketAddr, String> {
+fn address(route: &ProbeRoute, handler: &Value, container: &Value) -> Result<SocketAddr, String> {
     let port = container_port(container, &handler["port"]).ok_or_else(|| {
         let port = handler["port"].as_str().unwrap_or_default();
         format!("couldn't find port: {port} in container")
     })?;
     let host = handler.get("host").and_then(Value::as_str).filter(|host| !host.is_empty());
     let ip = host
-        .map_or(Ok(from.ip), str::parse)
+        .map_or(Ok(route.ip), str::parse)
         .map_err(|_| "the probe's host must be an IP address".to_owned())?;
     Ok(SocketAddr::new(ip, port))
 }
@@ -104,8 +105,13 @@ async fn dial(node: &Namespace, to: SocketAddr, time_limit: Duration) -> Result<
     })
 }
 
-async fn http(from: &From, get: &Value, container: &Value, time_limit: Duration) -> Result<(), String> {
-    let to = address(from, get, container)?;
+async fn http(
+    route: &ProbeRoute,
+    get: &Value,
+    container: &Value,
+    time_limit: Duration,
+) -> Result<(), String> {
+    let to = address(route, get, container)?;
     let path = get.get("path").and_then(Value::as_str).filter(|path| !path.is_empty()).unwrap_or("/");
     let slash = if path.starts_with('/') { "" } else { "/" };
     let secure = get["scheme"] == "HTTPS";
@@ -125,20 +131,20 @@ async fn http(from: &From, get: &Value, container: &Value, time_limit: Duration)
             request.headers_mut().insert(name, value);
         }
     }
-    let asked = async {
-        let stream = dial(&from.node, to, time_limit).await.map_err(|why| format!("{url}: {why}"))?;
+    let exchange = async {
+        let stream = dial(&route.node, to, time_limit).await.map_err(|why| format!("{url}: {why}"))?;
         let stream =
             tls::connection(stream, to.ip(), secure).await.map_err(|error| format!("{url}: {error}"))?;
-        let shaken = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = shaken.map_err(|error| format!("{url}: {error}"))?;
+        let handshake_result = http1::handshake(TokioIo::new(stream)).await;
+        let (mut sender, connection) = handshake_result.map_err(|error| format!("{url}: {error}"))?;
         tokio::spawn(async move {
             let _ = connection.await;
         });
         sender.send_request(request).await.map_err(|error| format!("{url}: {error}"))
     };
-    let late =
+    let timeout_error =
         |_| format!("{url}: context deadline exceeded (Client.Timeout exceeded while awaiting headers)");
-    let code = timeout(time_limit, asked).await.map_err(late)??.status();
+    let code = timeout(time_limit, exchange).await.map_err(timeout_error)??.status();
     if code.is_success() || code.is_redirection() {
         return Ok(());
     }
@@ -146,18 +152,18 @@ async fn http(from: &From, get: &Value, container: &Value, time_limit: Duration)
 }
 
 /// Runs a probe with the gRPC health checking protocol.
-async fn grpc(from: &From, asked: &Value, time_limit: Duration) -> Result<(), String> {
-    let port = asked.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
-    let to = SocketAddr::new(from.ip, port.unwrap_or_default());
-    let service = asked.get("service").and_then(Value::as_str).unwrap_or_default();
-    let late = |_| {
+async fn grpc(route: &ProbeRoute, handler: &Value, time_limit: Duration) -> Result<(), String> {
+    let port = handler.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
+    let to = SocketAddr::new(route.ip, port.unwrap_or_default());
+    let service = handler.get("service").and_then(Value::as_str).unwrap_or_default();
+    let timeout_error = |_| {
         format!(
             "timeout: failed to connect service {:?} within {}s: context deadline exceeded",
             to.to_string(),
             time_limit.as_secs()
         )
     };
-    match timeout(time_limit, health(&from.node, to, service, time_limit)).await.map_err(late)? {
+    match timeout(time_limit, health(&route.node, to, service, time_limit)).await.map_err(timeout_error)? {
         Ok(SERVING) => Ok(()),
         Ok(_) => Err("service unhealthy (responded with \"NOT_SERVING\")".to_owned()),
         Err(why) => Err(why),

@@ -23,24 +23,24 @@ pub(crate) const NOT_STARTED: i64 = 128;
 const STORAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the command and reports how it terminated.
-pub(crate) async fn run(of: Served, program: Program) {
+pub(crate) async fn run(served: Served, program: Program) {
     let mut command = Command::new(&program.command);
     command.args(&program.arguments).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let ended = match sandbox::spawn(of.place.clone(), command).await {
+    let ended = match sandbox::spawn(served.place.clone(), command).await {
         Ok(child) => {
             tokio::select! {
-                code = log_until_exit(child, &of.place.sandbox, &of.log) => of.ended(code),
-                message = wait_for_storage_limit(&of.place.sandbox, program.limit) => Ended::Evicted(message),
+                code = log_until_exit(child, &served.place.sandbox, &served.log) => served.ended(code),
+                message = wait_for_storage_limit(&served.place.sandbox, program.limit) => Ended::Evicted(message),
             }
         }
         Err(error) => {
-            of.log.write(format!("exec: {:?}: {error}", program.command));
-            of.ended(NOT_STARTED)
+            served.log.write(format!("exec: {:?}: {error}", program.command));
+            served.ended(NOT_STARTED)
         }
     };
-    of.place.sandbox.stop();
-    of.report_termination(ended);
+    served.place.sandbox.stop();
+    served.report_termination(ended);
 }
 
 /// Writes the command's output to the log until the command exits, and returns the exit code.

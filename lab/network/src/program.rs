@@ -39,7 +39,7 @@ impl Limit {
 
 /// Returns the command that the lab runs for a container, if any.
 pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
-    let text = |of: &Value| of.as_str().map(str::to_owned);
+    let text = |value: &Value| value.as_str().map(str::to_owned);
     let words =
         |field: &str| container.get(field).and_then(Value::as_array).into_iter().flatten().filter_map(text);
     let mut words: Vec<String> = words("command").chain(words("args")).collect();
@@ -50,12 +50,13 @@ pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
             if !has_command {
                 words.insert(0, agnhost::NAME.to_owned());
             }
-            let own = words.first().is_some_and(|word| matches!(word.as_str(), "/agnhost" | agnhost::NAME));
+            let is_agnhost_binary =
+                words.first().is_some_and(|word| matches!(word.as_str(), "/agnhost" | agnhost::NAME));
             // The other subcommands are servers, which the lab runs itself.
-            if own && !words.get(1).is_some_and(|word| agnhost::runs_to_completion(word)) {
+            if is_agnhost_binary && !words.get(1).is_some_and(|word| agnhost::runs_to_completion(word)) {
                 return None;
             }
-            if own {
+            if is_agnhost_binary {
                 words[0] = format!("/{}", agnhost::NAME);
             }
         }
@@ -88,8 +89,10 @@ pub(crate) fn name_of_image(image: &str) -> &str {
 /// The environment variables of a container that have literal values.
 pub(crate) fn environment(container: &Value) -> Vec<(String, String)> {
     let all = container.get("env").and_then(Value::as_array).into_iter().flatten();
-    all.filter_map(|one| Some((one["name"].as_str()?.to_owned(), one["value"].as_str()?.to_owned())))
-        .collect()
+    all.filter_map(|variable| {
+        Some((variable["name"].as_str()?.to_owned(), variable["value"].as_str()?.to_owned()))
+    })
+    .collect()
 }
 
 fn limit(container: &Value) -> Option<Limit> {

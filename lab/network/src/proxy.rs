@@ -98,18 +98,18 @@ fn of_service(
     let wanted = match port.parse::<u64>() {
         Ok(number) => {
             let mut ports = service.pointer("/spec/ports").and_then(Value::as_array).into_iter().flatten();
-            let found = ports.find(|of| of["port"] == number).map(name_of);
+            let found = ports.find(|service_port| service_port["port"] == number).map(name_of);
             found.ok_or_else(|| {
                 TargetError::NoEndpoint(format!("no service port {number} found for service {name:?}"))
             })?
         }
         Err(_) => port.to_owned(),
     };
-    let ours = |slice: &&Value| {
+    let belongs_to_service = |slice: &&Value| {
         slice.pointer("/metadata/labels/kubernetes.io~1service-name").and_then(Value::as_str) == Some(name)
     };
     let mut all = Vec::new();
-    for slice in slices.iter().filter(ours) {
+    for slice in slices.iter().filter(belongs_to_service) {
         let ports = slice["ports"].as_array().into_iter().flatten();
         let number = ports.filter(|port| name_of(port) == wanted).find_map(|port| port["port"].as_u64());
         let Some(number) = number.and_then(|number| u16::try_from(number).ok()) else { continue };
@@ -170,7 +170,7 @@ async fn exchange(
     let base = parts.uri.path().strip_suffix(rest).unwrap_or_default().to_owned();
     let request = forwarded_request(parts, body, &host, rest)?;
     let mut response = sender.send_request(request).await?.map(Body::new);
-    relocate(response.headers_mut(), &base);
+    prefix_redirect(response.headers_mut(), &base);
     Ok(response)
 }
 
@@ -191,8 +191,8 @@ fn forwarded_request(parts: Parts, body: Body, host: &str, rest: &str) -> Result
         Request::builder().method(parts.method).uri(format!("{slash}{rest}{query}")).body(body)?;
     let headers = request.headers_mut();
     *headers = parts.headers;
-    if let Some(was) = headers.get(header::HOST).cloned() {
-        headers.insert(HeaderName::from_static("x-forwarded-host"), was);
+    if let Some(original_host) = headers.get(header::HOST).cloned() {
+        headers.insert(HeaderName::from_static("x-forwarded-host"), original_host);
     }
     for name in &DROPPED_HEADERS {
         headers.remove(name);
@@ -206,7 +206,7 @@ fn forwarded_request(parts: Parts, body: Body, host: &str, rest: &str) -> Result
 }
 
 /// If the response redirects to an absolute path, prepends the proxy's path `base`, so that the redirect still leads to the pod.
-fn relocate(headers: &mut HeaderMap, base: &str) {
+fn prefix_redirect(headers: &mut HeaderMap, base: &str) {
     let to =
         headers.get(header::LOCATION).and_then(|to| to.to_str().ok()).and_then(|to| to.parse::<Uri>().ok());
     let Some(to) = to.filter(|to| to.host().is_none() && to.path().starts_with('/')) else { return };
@@ -278,10 +278,14 @@ mod tests {
         let (parts, body) = builder.body(Body::empty()).unwrap().into_parts();
         let passed = forwarded_request(parts, body, "10.244.1.2:80", "/x%20y").unwrap();
         assert_eq!(passed.uri(), "/x%20y?z=1");
-        let of = |name: &str| passed.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
-        assert_eq!((of("authorization"), of("x-own")), (None, Some("kept".to_owned())));
-        assert_eq!(of("host").as_deref(), Some("10.244.1.2:80"));
-        assert_eq!(of("x-forwarded-uri").as_deref(), Some("/api/v1/namespaces/a/pods/b/proxy/x%20y"));
+        let header_value =
+            |name: &str| passed.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
+        assert_eq!((header_value("authorization"), header_value("x-own")), (None, Some("kept".to_owned())));
+        assert_eq!(header_value("host").as_deref(), Some("10.244.1.2:80"));
+        assert_eq!(
+            header_value("x-forwarded-uri").as_deref(),
+            Some("/api/v1/namespaces/a/pods/b/proxy/x%20y")
+        );
     }
 
     #[rstest]
@@ -290,7 +294,7 @@ mod tests {
     fn a_redirect_to_a_path_gets_the_proxy_prefix(#[case] to: &str, #[case] expected: &str) {
         let mut headers = HeaderMap::new();
         headers.insert(header::LOCATION, HeaderValue::from_str(to).unwrap());
-        relocate(&mut headers, "/base");
+        prefix_redirect(&mut headers, "/base");
         assert_eq!(headers[header::LOCATION], expected);
     }
 }

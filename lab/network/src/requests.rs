@@ -77,8 +77,8 @@ impl PodServer for Pods {
                 return error_response(StatusCode::BAD_REQUEST, reason);
             }
             if let (PodVerb::Log, Some(log)) = (verb, &log) {
-                return match Choice::of(&query, Timestamp::now()) {
-                    Ok(choice) => lines(log, choice),
+                return match LogOptions::of(&query, Timestamp::now()) {
+                    Ok(options) => lines(log, options),
                     Err(why) => error_response(StatusCode::BAD_REQUEST, &why),
                 };
             }
@@ -87,11 +87,13 @@ impl PodServer for Pods {
             };
             match verb {
                 PodVerb::Exec => match ExecRequest::of(&query) {
-                    Ok(mut wanted) => {
-                        let hint =
-                            |own: &Container| query.all("command").find_map(|word| own.volume_hint(word));
-                        wanted.hint = pods.with_container((&namespace, &name), container, hint).flatten();
-                        exec::upgrade(request, Job::Command(Box::new(place), wanted)).await
+                    Ok(mut exec_request) => {
+                        let hint = |target_container: &Container| {
+                            query.all("command").find_map(|word| target_container.volume_hint(word))
+                        };
+                        exec_request.hint =
+                            pods.with_container((&namespace, &name), container, hint).flatten();
+                        exec::upgrade(request, Job::Command(Box::new(place), exec_request)).await
                     }
                     Err(why) => error_response(StatusCode::BAD_REQUEST, &why),
                 },
@@ -106,7 +108,7 @@ impl PodServer for Pods {
 
 /// The options of a log request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Choice {
+struct LogOptions {
     since: Option<Timestamp>,
     last: Option<usize>,
     timestamps: bool,
@@ -114,7 +116,7 @@ struct Choice {
     bytes: Option<usize>,
 }
 
-impl Choice {
+impl LogOptions {
     fn of(query: &Parameters, now: Timestamp) -> Result<Self, String> {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let ago = query.number("sinceSeconds")?.and_then(|seconds| {
@@ -151,18 +153,18 @@ impl Choice {
     }
 }
 
-fn lines(log: &Arc<Log>, choice: Choice) -> Response {
+fn lines(log: &Arc<Log>, options: LogOptions) -> Response {
     // Subscribe before reading the lines, so that no line is missed.
     let watched = log.watch();
     let (existing, written) = log.after(0);
-    let first = choice.text(&existing);
-    let body = if choice.follow {
+    let first = options.text(&existing);
+    let body = if options.follow {
         let begin = (Arc::clone(log), watched, written.last);
         let later = stream::unfold(begin, move |(log, mut watched, last)| async move {
             loop {
                 let (new, written) = log.after(last);
                 if !new.is_empty() {
-                    let text: String = new.iter().map(|line| choice.line(line)).collect();
+                    let text: String = new.iter().map(|line| options.line(line)).collect();
                     return Some((text, (log, watched, written.last)));
                 }
                 if written.closed {
@@ -183,9 +185,9 @@ fn lines(log: &Arc<Log>, choice: Choice) -> Response {
 mod tests {
     use super::*;
 
-    fn choose(query: &str) -> Choice {
+    fn log_options(query: &str) -> LogOptions {
         let now = Timestamp::from_second(100).unwrap();
-        Choice::of(&Parameters::of(query), now).unwrap()
+        LogOptions::of(&Parameters::of(query), now).unwrap()
     }
 
     #[test]
@@ -193,12 +195,12 @@ mod tests {
         let lines: Vec<_> = [70, 85, 99]
             .map(|second| (Timestamp::from_second(second).unwrap(), format!("at {second}")))
             .into();
-        assert_eq!(choose("").text(&lines), "at 70\nat 85\nat 99\n");
-        assert_eq!(choose("sinceSeconds=20").text(&lines), "at 85\nat 99\n");
-        assert_eq!(choose("tailLines=1").text(&lines), "at 99\n");
-        assert_eq!(choose("tailLines=1&timestamps=true").text(&lines), "1970-01-01T00:01:39Z at 99\n");
-        assert_eq!(choose("limitBytes=4").text(&lines), "at 7");
-        assert_eq!(choose("sinceTime=1970-01-01T00:01:20Z&tailLines=9").text(&lines), "at 85\nat 99\n");
-        assert!(Choice::of(&Parameters::of("tailLines=x"), Timestamp::UNIX_EPOCH).is_err());
+        assert_eq!(log_options("").text(&lines), "at 70\nat 85\nat 99\n");
+        assert_eq!(log_options("sinceSeconds=20").text(&lines), "at 85\nat 99\n");
+        assert_eq!(log_options("tailLines=1").text(&lines), "at 99\n");
+        assert_eq!(log_options("tailLines=1&timestamps=true").text(&lines), "1970-01-01T00:01:39Z at 99\n");
+        assert_eq!(log_options("limitBytes=4").text(&lines), "at 7");
+        assert_eq!(log_options("sinceTime=1970-01-01T00:01:20Z&tailLines=9").text(&lines), "at 85\nat 99\n");
+        assert!(LogOptions::of(&Parameters::of("tailLines=x"), Timestamp::UNIX_EPOCH).is_err());
     }
 }

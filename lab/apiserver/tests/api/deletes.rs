@@ -4,7 +4,7 @@ use super::support::*;
 use rstest::rstest;
 use serde_json::{Value, json};
 
-fn held(name: &str) -> Value {
+fn config_map_with_finalizer(name: &str) -> Value {
     let mut map = config_map(name);
     map["metadata"]["finalizers"] = json!(["example.com/hold"]);
     map
@@ -14,30 +14,30 @@ fn held(name: &str) -> Value {
 async fn a_finalizer_blocks_deletion_until_a_put_or_patch_removes_it() {
     let client = client();
     for (name, by_put) in [("a", true), ("b", false)] {
-        let one = path(CONFIG_MAPS, name);
-        client.post(CONFIG_MAPS, &held(name)).await.expect(201);
-        let marked = client.delete(&one).await.expect(200);
+        let object_path = path(CONFIG_MAPS, name);
+        client.post(CONFIG_MAPS, &config_map_with_finalizer(name)).await.expect(201);
+        let marked = client.delete(&object_path).await.expect(200);
         assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 0);
-        let again = client.delete(&one).await.expect(200);
+        let again = client.delete(&object_path).await.expect(200);
         assert_eq!(version(&again), version(&marked), "a second delete writes nothing");
         let freed = if by_put {
-            client.put(&one, &config_map(name)).await
+            client.put(&object_path, &config_map(name)).await
         } else {
-            client.merge(&one, &json!({"metadata": {"finalizers": null}})).await
+            client.merge(&object_path, &json!({"metadata": {"finalizers": null}})).await
         };
         assert_eq!(version(&freed.expect(200)), version(&marked));
-        client.get(&one).await.expect(404);
+        client.get(&object_path).await.expect(404);
     }
 }
 
 #[tokio::test]
-async fn an_object_under_deletion_is_still_updated() {
+async fn a_terminating_object_can_still_be_updated() {
     let client = client();
-    let one = path(CONFIG_MAPS, "a");
-    client.post(CONFIG_MAPS, &held("a")).await.expect(201);
-    client.delete(&one).await.expect(200);
+    let object_path = path(CONFIG_MAPS, "a");
+    client.post(CONFIG_MAPS, &config_map_with_finalizer("a")).await.expect(201);
+    client.delete(&object_path).await.expect(200);
     let patch = json!({"metadata": {"deletionTimestamp": null}, "data": {"x": "y"}});
-    let changed = client.merge(&one, &patch).await.expect(200);
+    let changed = client.merge(&object_path, &patch).await.expect(200);
     assert_eq!(changed["data"]["x"], "y");
     assert!(changed["metadata"]["deletionTimestamp"].is_string());
 }
@@ -73,45 +73,45 @@ async fn rejected_and_dry_run_deletes_write_nothing(#[case] options: Value, #[ca
 #[tokio::test]
 async fn a_bound_pod_gets_a_grace_period() {
     let client = client();
-    let one = path(PODS, "p");
+    let object_path = path(PODS, "p");
     client.post(PODS, &pod("p", "node")).await.expect(201);
-    let marked = client.delete(&one).await.expect(200);
+    let marked = client.delete(&object_path).await.expect(200);
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 30);
-    let again = client.delete(&one).await.expect(200);
+    let again = client.delete(&object_path).await.expect(200);
     assert_eq!(version(&again), version(&marked));
-    let sooner = client.delete_with(&one, &json!({"gracePeriodSeconds": 5})).await.expect(200);
+    let sooner = client.delete_with(&object_path, &json!({"gracePeriodSeconds": 5})).await.expect(200);
     assert_eq!(sooner["metadata"]["deletionGracePeriodSeconds"], 5);
     assert!(
         sooner["metadata"]["deletionTimestamp"].as_str() < marked["metadata"]["deletionTimestamp"].as_str()
     );
-    let later = client.delete(&format!("{one}?gracePeriodSeconds=60")).await.expect(200);
+    let later = client.delete(&format!("{object_path}?gracePeriodSeconds=60")).await.expect(200);
     assert_eq!(later["metadata"]["deletionGracePeriodSeconds"], 5);
-    client.delete(&format!("{one}?gracePeriodSeconds=0")).await.expect(200);
-    client.get(&one).await.expect(404);
+    client.delete(&format!("{object_path}?gracePeriodSeconds=0")).await.expect(200);
+    client.get(&object_path).await.expect(404);
     client.post(PODS, &pod("q", "")).await.expect(201);
     client.delete(&path(PODS, "q")).await.expect(200);
     client.get(&path(PODS, "q")).await.expect(404);
 }
 
 #[tokio::test]
-async fn a_policy_becomes_a_finalizer() {
+async fn a_propagation_policy_adds_its_finalizer() {
     let client = client();
     for (policy, finalizer) in [("Foreground", "foregroundDeletion"), ("Orphan", "orphan")] {
-        let one = path(CONFIG_MAPS, "a");
+        let object_path = path(CONFIG_MAPS, "a");
         client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
-        let marked = client.delete(&format!("{one}?propagationPolicy={policy}")).await.expect(200);
+        let marked = client.delete(&format!("{object_path}?propagationPolicy={policy}")).await.expect(200);
         assert_eq!(marked["metadata"]["finalizers"], json!([finalizer]));
-        client.delete(&format!("{one}?propagationPolicy=Background")).await.expect(200);
-        client.get(&one).await.expect(404);
+        client.delete(&format!("{object_path}?propagationPolicy=Background")).await.expect(200);
+        client.get(&object_path).await.expect(404);
     }
 }
 
 #[tokio::test]
 async fn orphan_dependents_false_returns_202_while_the_object_exists() {
     let client = client();
-    let mut held = config_map("a");
-    held["metadata"]["finalizers"] = json!(["example.com/hold"]);
-    client.post(CONFIG_MAPS, &held).await.expect(201);
+    let mut with_finalizer = config_map("a");
+    with_finalizer["metadata"]["finalizers"] = json!(["example.com/hold"]);
+    client.post(CONFIG_MAPS, &with_finalizer).await.expect(201);
     client.delete(&format!("{}?orphanDependents=false", path(CONFIG_MAPS, "a"))).await.expect(202);
     client.post(CONFIG_MAPS, &config_map("b")).await.expect(201);
     client.delete(&format!("{}?orphanDependents=false", path(CONFIG_MAPS, "b"))).await.expect(200);
@@ -154,7 +154,7 @@ async fn a_terminating_namespace_rejects_new_objects() {
     finalized["spec"]["finalizers"] = json!([]);
     client.put("/api/v1/namespaces/shop/finalize", &finalized).await.expect(200);
     client.get("/api/v1/namespaces/shop").await.expect(404);
-    for immortal in ["default", "kube-system", "kube-public"] {
-        client.delete(&format!("/api/v1/namespaces/{immortal}")).await.expect(403);
+    for protected in ["default", "kube-system", "kube-public"] {
+        client.delete(&format!("/api/v1/namespaces/{protected}")).await.expect(403);
     }
 }

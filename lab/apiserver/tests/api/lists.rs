@@ -4,7 +4,7 @@ use super::support::*;
 use rstest::rstest;
 use serde_json::json;
 
-async fn with_maps(names: &[&str]) -> Client {
+async fn client_with_config_maps(names: &[&str]) -> Client {
     let client = client();
     for name in names {
         client.post(CONFIG_MAPS, &config_map(name)).await.expect(201);
@@ -14,7 +14,7 @@ async fn with_maps(names: &[&str]) -> Client {
 
 #[tokio::test]
 async fn all_pages_are_read_at_the_revision_of_the_first() {
-    let client = with_maps(&["a", "b", "c", "d"]).await;
+    let client = client_with_config_maps(&["a", "b", "c", "d"]).await;
     let first = client.get(&format!("{CONFIG_MAPS}?limit=2")).await.expect(200);
     assert_eq!(names(&first), ["a", "b"]);
     assert_eq!(first["metadata"]["remainingItemCount"], 2);
@@ -42,7 +42,7 @@ async fn a_full_page_has_a_continue_token_if_any_object_follows(
     #[case] expected: &[&str],
     #[case] continues: bool,
 ) {
-    let client = with_maps(&["a", "b", "c", "d"]).await;
+    let client = client_with_config_maps(&["a", "b", "c", "d"]).await;
     for name in ["b", "c"] {
         client
             .merge(&path(CONFIG_MAPS, name), &json!({"metadata": {"labels": {"x": "1"}}}))
@@ -64,26 +64,26 @@ async fn a_full_page_has_a_continue_token_if_any_object_follows(
 
 #[tokio::test]
 async fn list_honours_the_resource_version_match() {
-    let client = with_maps(&["a", "b"]).await;
-    let then = version(&client.get(CONFIG_MAPS).await.expect(200)).to_owned();
+    let client = client_with_config_maps(&["a", "b"]).await;
+    let old_version = version(&client.get(CONFIG_MAPS).await.expect(200)).to_owned();
     client.delete(&path(CONFIG_MAPS, "a")).await.expect(200);
     client.post(CONFIG_MAPS, &config_map("c")).await.expect(201);
-    let exact = format!("{CONFIG_MAPS}?resourceVersion={then}&resourceVersionMatch=Exact");
+    let exact = format!("{CONFIG_MAPS}?resourceVersion={old_version}&resourceVersionMatch=Exact");
     let list = client.get(&exact).await.expect(200);
-    assert_eq!((names(&list), version(&list)), (vec!["a", "b"], then.as_str()));
-    let newest = format!("{CONFIG_MAPS}?resourceVersion={then}&resourceVersionMatch=NotOlderThan");
+    assert_eq!((names(&list), version(&list)), (vec!["a", "b"], old_version.as_str()));
+    let newest = format!("{CONFIG_MAPS}?resourceVersion={old_version}&resourceVersionMatch=NotOlderThan");
     assert_eq!(names(&client.get(&newest).await.expect(200)), ["b", "c"]);
     let future = client.get(&format!("{CONFIG_MAPS}?resourceVersion=999999")).await.expect(504);
     assert_eq!(future["details"]["causes"][0]["reason"], "ResourceVersionTooLarge");
-    let one = path(CONFIG_MAPS, "b");
-    client.get(&format!("{one}?resourceVersion={then}")).await.expect(200);
-    let future = client.get(&format!("{one}?resourceVersion=999999")).await.expect(504);
+    let object_path = path(CONFIG_MAPS, "b");
+    client.get(&format!("{object_path}?resourceVersion={old_version}")).await.expect(200);
+    let future = client.get(&format!("{object_path}?resourceVersion=999999")).await.expect(504);
     assert_eq!(future["details"]["causes"][0]["reason"], "ResourceVersionTooLarge");
 }
 
 #[tokio::test]
 async fn an_expired_continue_token_returns_a_new_one() {
-    let client = with_maps(&["a", "b", "c"]).await;
+    let client = client_with_config_maps(&["a", "b", "c"]).await;
     let first = client.get(&format!("{CONFIG_MAPS}?limit=1")).await.expect(200);
     let token = first["metadata"]["continue"].as_str().unwrap().to_owned();
     // Write more events than the store's event log keeps, so that the token's revision expires.
@@ -118,7 +118,7 @@ async fn a_streamed_list_is_complete() {
 
 #[tokio::test]
 async fn responses_have_the_requested_format() {
-    let client = with_maps(&["a"]).await;
+    let client = client_with_config_maps(&["a"]).await;
     let yaml = client.get_as(&path(CONFIG_MAPS, "a"), "application/yaml").await;
     assert!(yaml.text.contains("\n  name: a\n"), "{}", yaml.text);
     assert_eq!(yaml.headers["content-type"], "application/yaml");

@@ -90,7 +90,7 @@ async fn an_access_review_with_metadata_is_rejected() {
     "user": {"username": "kubernetes-admin", "groups": ["system:masters", "system:authenticated"]}}))]
 #[case("wrong", json!({"user": {}, "error": "invalid bearer token"}))]
 #[tokio::test]
-async fn tokens(#[case] token: &str, #[case] expected: Value) {
+async fn a_token_review_authenticates_only_the_valid_token(#[case] token: &str, #[case] expected: Value) {
     let client = guarded("secret");
     let body = json!({"spec": {"token": token, "audiences": ["a"]}});
     let (code, response) = send_as(&client, "POST", TOKENS, &[], &body).await;
@@ -123,8 +123,8 @@ async fn impersonation_uses_the_permissions_of_the_impersonated_user() {
     let expected = json!({"username": "bob", "uid": "7", "groups": ["dev", "system:authenticated"]});
     assert_eq!(identity["status"]["userInfo"], expected);
     let access_review = json!({"spec": {"resourceAttributes": list_services()}});
-    let (_, may) = send_as(&client, "POST", ACCESS, &bob, &access_review).await;
-    assert_eq!(may["status"], json!({"allowed": false}));
+    let (_, review_response) = send_as(&client, "POST", ACCESS, &bob, &access_review).await;
+    assert_eq!(review_response["status"], json!({"allowed": false}));
     let (_, rules) = send_as(&client, "POST", RULES, &bob, &json!({"spec": {"namespace": "shop"}})).await;
     assert_eq!(rules["status"]["resourceRules"][0]["verbs"], json!(["create"]));
     let services = "/api/v1/namespaces/shop/services";
@@ -146,7 +146,7 @@ async fn impersonation_uses_the_permissions_of_the_impersonated_user() {
 }
 
 #[tokio::test]
-async fn the_groups_of_reviews_are_discovered() {
+async fn discovery_lists_the_review_apis() {
     let client = client();
     let groups = client.get("/apis").await.expect(200);
     let names: Vec<&str> =

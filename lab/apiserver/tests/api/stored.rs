@@ -23,7 +23,7 @@ fn widget() -> Value {
 }
 
 #[tokio::test]
-async fn unenforced_kinds_warn_and_keep_zero_values() {
+async fn creating_an_unenforced_kind_returns_a_warning_and_keeps_zero_values() {
     let client = client();
     let role = json!({"metadata": {"name": "system:a"}});
     let response = client.post("/apis/rbac.authorization.k8s.io/v1/clusterroles", &role).await;

@@ -18,44 +18,44 @@ fn service(name: &str, spec: Value) -> Value {
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
-async fn make(client: &Client, name: &str, spec: Value) -> Value {
+async fn create_service(client: &Client, name: &str, spec: Value) -> Value {
     client.post(SERVICES, &service(name, spec)).await.expect(201)
 }
 
 #[tokio::test]
-async fn the_address_of_an_existing_service_is_never_free() {
+async fn deleting_the_ip_address_object_does_not_free_the_cluster_ip() {
     let client = client();
-    make(&client, "a", json!({"clusterIP": "10.96.0.77"})).await;
-    let thief = service("b", json!({"clusterIP": "10.96.0.77"}));
-    let held = format!("{ADDRESSES}/10.96.0.77");
-    let uid = client.get(&held).await.expect(200)["metadata"]["uid"].clone();
+    create_service(&client, "a", json!({"clusterIP": "10.96.0.77"})).await;
+    let same_ip_service = service("b", json!({"clusterIP": "10.96.0.77"}));
+    let address_path = format!("{ADDRESSES}/10.96.0.77");
+    let uid = client.get(&address_path).await.expect(200)["metadata"]["uid"].clone();
     let before = client.revision();
-    client.delete(&held).await.expect(200);
-    client.post(SERVICES, &thief).await.expect(422);
-    let again = client.get(&held).await.expect(200);
+    client.delete(&address_path).await.expect(200);
+    client.post(SERVICES, &same_ip_service).await.expect(422);
+    let again = client.get(&address_path).await.expect(200);
     assert_eq!(again["spec"]["parentRef"]["name"], json!("a"));
     assert_ne!(again["metadata"]["uid"], uid);
     let events = client.watch(&format!("{ADDRESSES}?watch=1&resourceVersion={before}"), 2).await;
     let reported: Vec<_> = events.iter().map(|event| event["type"].clone()).collect();
     assert_eq!(reported, [json!("DELETED"), json!("ADDED")]);
     client.delete(ADDRESSES).await.expect(200);
-    client.post(SERVICES, &thief).await.expect(422);
-    assert_eq!(client.get(&held).await.expect(200)["spec"]["parentRef"]["name"], json!("a"));
-    let moved = client.merge(&held, &json!({"spec": {"parentRef": {"name": "b"}}})).await;
+    client.post(SERVICES, &same_ip_service).await.expect(422);
+    assert_eq!(client.get(&address_path).await.expect(200)["spec"]["parentRef"]["name"], json!("a"));
+    let moved = client.merge(&address_path, &json!({"spec": {"parentRef": {"name": "b"}}})).await;
     assert_eq!(moved.code, 422, "{}", moved.text);
     // With a finalizer, the IPAddress is first marked for deletion, and is recreated when the finalizer is removed.
-    client.merge(&held, &json!({"metadata": {"finalizers": ["example.com/hold"]}})).await.expect(200);
-    client.delete(&held).await.expect(200);
-    client.merge(&held, &json!({"metadata": {"finalizers": null}})).await.expect(200);
-    client.post(SERVICES, &thief).await.expect(422);
-    assert!(client.get(&held).await.expect(200)["metadata"].get("deletionTimestamp").is_none());
+    client.merge(&address_path, &json!({"metadata": {"finalizers": ["example.com/hold"]}})).await.expect(200);
+    client.delete(&address_path).await.expect(200);
+    client.merge(&address_path, &json!({"metadata": {"finalizers": null}})).await.expect(200);
+    client.post(SERVICES, &same_ip_service).await.expect(422);
+    assert!(client.get(&address_path).await.expect(200)["metadata"].get("deletionTimestamp").is_none());
 }
 
 /// Validation errors are reported even if no address is left.
 #[tokio::test]
 async fn a_full_range_does_not_hide_validation_errors() {
     let client = client_of(&config("10.97.0.0/30"));
-    make(&client, "a", json!({})).await;
+    create_service(&client, "a", json!({})).await;
     let full = client.post(SERVICES, &service("b", json!({}))).await.expect(500);
     assert_eq!(
         full["message"],
@@ -68,7 +68,7 @@ async fn a_full_range_does_not_hide_validation_errors() {
     assert_eq!(faulty["details"]["causes"][0]["field"], json!("spec.ports[0].port"));
     let path = format!("{SERVICES}/x");
     let external = json!({"type": "ExternalName", "externalName": "x.example"});
-    make(&client, "x", external).await;
+    create_service(&client, "x", external).await;
     let change = json!({"spec": {"type": "ClusterIP", "externalName": null}});
     client.merge(&path, &change).await.expect(500);
     let change = json!({"spec": {"type": "ClusterIP", "ports": [{"port": 70000}]}});
@@ -84,11 +84,11 @@ async fn a_full_range_does_not_hide_validation_errors() {
 #[case::port(json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30077}]}), 422)]
 #[case::faulty(json!({"ports": [{"port": 0}]}), 422)]
 #[tokio::test]
-async fn dry_runs(#[case] spec: Value, #[case] code: u16) {
+async fn a_dry_run_create_has_the_real_outcome_and_allocates_nothing(#[case] spec: Value, #[case] code: u16) {
     let client = client();
-    let held =
+    let existing_spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.77", "ports": [{"port": 80, "nodePort": 30077}]});
-    make(&client, "held", held).await;
+    create_service(&client, "held", existing_spec).await;
     let before = client.revision();
     let dry = client.post(&format!("{SERVICES}?dryRun=All"), &service("a", spec.clone())).await.expect(code);
     assert_eq!(client.revision(), before);
@@ -108,8 +108,9 @@ async fn dry_runs(#[case] spec: Value, #[case] code: u16) {
 #[tokio::test]
 async fn a_dry_run_update_allocates_nothing() {
     let client = client();
-    make(&client, "held", json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30077}]})).await;
-    make(&client, "a", json!({})).await;
+    create_service(&client, "held", json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30077}]}))
+        .await;
+    create_service(&client, "a", json!({})).await;
     let path = format!("{SERVICES}/a?dryRun=All");
     let before = client.revision();
     let shown = client.merge(&path, &json!({"spec": {"type": "NodePort"}})).await.expect(200);
@@ -121,7 +122,7 @@ async fn a_dry_run_update_allocates_nothing() {
 }
 
 #[tokio::test]
-async fn the_error_names_a_terminating_range() {
+async fn requesting_an_ip_in_a_terminating_service_cidr_reports_that_cidr() {
     let client = client();
     let range = json!({"metadata": {"name": "extra", "finalizers": ["example.com/hold"]}, "spec": {"cidrs": ["10.200.0.0/24"]}});
     client.post("/apis/networking.k8s.io/v1/servicecidrs", &range).await.expect(201);
@@ -147,7 +148,10 @@ async fn the_error_names_a_terminating_range() {
 #[case::finalizer(json!({"metadata": {"finalizers": ["a/b", "a/b"]}}), "metadata.finalizers")]
 #[case::status(json!({"status": {"colour": "red"}}), "status.colour")]
 #[tokio::test]
-async fn an_invalid_apply_is_rejected_with_its_field(#[case] change: Value, #[case] field: &str) {
+async fn an_invalid_apply_is_rejected_and_the_error_names_the_field(
+    #[case] change: Value,
+    #[case] field: &str,
+) {
     let mut body = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "u"}});
     for (part, value) in change.as_object().unwrap() {
         for (name, value) in value.as_object().unwrap() {
@@ -164,7 +168,7 @@ async fn an_invalid_apply_is_rejected_with_its_field(#[case] change: Value, #[ca
 #[tokio::test]
 async fn invalid_resource_versions_are_rejected() {
     let client = client();
-    let created = make(&client, "a", json!({})).await;
+    let created = create_service(&client, "a", json!({})).await;
     let mut dumped = created.clone();
     dumped["metadata"]["name"] = json!("b");
     for path in [SERVICES.to_owned(), format!("{SERVICES}?dryRun=All")] {

@@ -13,7 +13,7 @@ fn labelled(name: &str, value: &str) -> Value {
 }
 
 #[tokio::test]
-async fn an_object_enters_and_leaves_a_selection() {
+async fn a_watch_sends_added_and_deleted_when_an_object_starts_or_stops_matching() {
     let client = client();
     let from = client.revision();
     client.post(CONFIG_MAPS, &labelled("a", "1")).await.expect(201);
@@ -40,21 +40,24 @@ async fn a_streaming_list_ends_with_a_bookmark() {
     let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
     let mut watch = client.open_watch(&format!("{CONFIG_MAPS}?{query}")).await;
     assert_eq!(watch.next().await.unwrap()["type"], "ADDED");
-    let mark = watch.next().await.unwrap();
-    assert_eq!(mark["type"], "BOOKMARK");
-    assert_eq!(mark["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
-    assert_eq!(version(&mark["object"]), client.revision().to_string());
+    let bookmark = watch.next().await.unwrap();
+    assert_eq!(bookmark["type"], "BOOKMARK");
+    assert_eq!(bookmark["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
+    assert_eq!(version(&bookmark["object"]), client.revision().to_string());
     client.post(CONFIG_MAPS, &config_map("b")).await.expect(201);
     assert_eq!(summarize(&[watch.next().await.unwrap()]), [("ADDED", "b")]);
     for query in ["watch=1&allowWatchBookmarks=1", "watch=1&allowWatchBookmarks=1&resourceVersion=0"] {
         let events = client.watch(&format!("{CONFIG_MAPS}?{query}"), 3).await;
         assert_eq!(summarize(&events), [("ADDED", "a"), ("ADDED", "b"), ("BOOKMARK", "")]);
-        assert_eq!(events[2]["object"]["metadata"]["annotations"], mark["object"]["metadata"]["annotations"]);
+        assert_eq!(
+            events[2]["object"]["metadata"]["annotations"],
+            bookmark["object"]["metadata"]["annotations"]
+        );
     }
     let query = "watch=1&sendInitialEvents=false&resourceVersionMatch=NotOlderThan";
-    let mut silent = client.open_watch(&format!("{CONFIG_MAPS}?{query}")).await;
+    let mut without_initial_events = client.open_watch(&format!("{CONFIG_MAPS}?{query}")).await;
     client.post(CONFIG_MAPS, &config_map("c")).await.expect(201);
-    assert_eq!(summarize(&[silent.next().await.unwrap()]), [("ADDED", "c")]);
+    assert_eq!(summarize(&[without_initial_events.next().await.unwrap()]), [("ADDED", "c")]);
 }
 
 #[tokio::test]
@@ -69,13 +72,13 @@ async fn a_bookmark_is_an_empty_object_of_the_kind() {
         ("/apis/networking.k8s.io/v1/servicecidrs", json!({"spec": {}, "status": {}})),
     ] {
         let query = "watch=1&allowWatchBookmarks=1&fieldSelector=metadata.name%3Dnone";
-        let mut mark = client.watch(&format!("{collection}?{query}"), 1).await.remove(0);
-        assert_eq!(mark["type"], "BOOKMARK");
-        let object = mark["object"].as_object_mut().unwrap();
+        let mut bookmark = client.watch(&format!("{collection}?{query}"), 1).await.remove(0);
+        assert_eq!(bookmark["type"], "BOOKMARK");
+        let object = bookmark["object"].as_object_mut().unwrap();
         for field in ["kind", "apiVersion", "metadata"] {
             object.remove(field).unwrap();
         }
-        assert_eq!(mark["object"], empty);
+        assert_eq!(bookmark["object"], empty);
     }
 }
 
@@ -90,7 +93,7 @@ async fn a_watch_closes_after_its_timeout() {
 }
 
 #[tokio::test]
-async fn tables_and_metadata_are_watched_too() {
+async fn a_watch_can_return_tables_or_only_metadata() {
     let client = client();
     client.post(SERVICES, &service("a")).await.expect(201);
     let request = |accept: &str| {

@@ -81,26 +81,26 @@ async fn an_oversized_body_is_rejected() {
 #[tokio::test]
 async fn an_update_needs_the_latest_version_or_none() {
     let client = client();
-    let one = path(CONFIG_MAPS, "a");
+    let object_path = path(CONFIG_MAPS, "a");
     let first = client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     let mut second = first.clone();
     second["data"] = json!({"n": "2"});
-    let second = client.put(&one, &second).await.expect(200);
+    let second = client.put(&object_path, &second).await.expect(200);
     let mut stale = first.clone();
     stale["data"] = json!({"n": "3"});
-    client.put(&one, &stale).await.expect(409);
+    client.put(&object_path, &stale).await.expect(409);
     let stale_patch = json!({"metadata": {"resourceVersion": version(&first)}, "data": {"n": "3"}});
-    client.merge(&one, &stale_patch).await.expect(409);
-    let same = client.put(&one, &second).await.expect(200);
+    client.merge(&object_path, &stale_patch).await.expect(409);
+    let same = client.put(&object_path, &second).await.expect(200);
     assert_eq!(version(&same), version(&second), "nothing changed, nothing is written");
-    let mut free = config_map("a");
-    free["data"] = json!({"n": "4"});
-    let free = client.put(&one, &free).await.expect(200);
-    assert_eq!(free["metadata"]["uid"], first["metadata"]["uid"]);
-    assert_eq!(free["metadata"]["creationTimestamp"], first["metadata"]["creationTimestamp"]);
+    let mut unconditional = config_map("a");
+    unconditional["data"] = json!({"n": "4"});
+    let unconditional = client.put(&object_path, &unconditional).await.expect(200);
+    assert_eq!(unconditional["metadata"]["uid"], first["metadata"]["uid"]);
+    assert_eq!(unconditional["metadata"]["creationTimestamp"], first["metadata"]["creationTimestamp"]);
     let mut other = config_map("a");
     other["metadata"]["uid"] = json!("11111111-2222-3333-4444-555555555555");
-    client.put(&one, &other).await.expect(409);
+    client.put(&object_path, &other).await.expect(409);
 }
 
 const JSON: &str = "application/json";
@@ -119,7 +119,7 @@ const IGNORED: &str = r#"299 - "spec.externalName is ignored when spec.type is n
 #[tokio::test]
 async fn a_rejection_includes_the_earlier_warnings(
     #[case] method: &str,
-    #[case] at: &str,
+    #[case] path_suffix: &str,
     #[case] media: &str,
     #[case] spec: Value,
     #[case] code: u16,
@@ -128,7 +128,8 @@ async fn a_rejection_includes_the_earlier_warnings(
     let client = client();
     client.post(SERVICES, &service("a")).await.expect(201);
     let body = json!({"metadata": {"name": "a"}, "spec": spec});
-    let response = client.request(method, &format!("{SERVICES}{at}"), media, &body.to_string()).await;
+    let response =
+        client.request(method, &format!("{SERVICES}{path_suffix}"), media, &body.to_string()).await;
     let reported: Vec<_> =
         response.headers.get_all("warning").iter().map(|value| value.to_str().unwrap()).collect();
     assert_eq!((response.code.as_u16(), reported), (code, warnings.to_vec()), "{}", response.text);
@@ -153,8 +154,9 @@ async fn an_apply_with_a_uid_does_not_create_an_object() {
     wanted["apiVersion"] = json!("v1");
     wanted["kind"] = json!("Service");
     wanted["metadata"]["uid"] = json!("u");
-    let at = format!("{SERVICES}/a?fieldManager=m");
-    let response = client.request("PATCH", &at, "application/apply-patch+yaml", &wanted.to_string()).await;
+    let request_path = format!("{SERVICES}/a?fieldManager=m");
+    let response =
+        client.request("PATCH", &request_path, "application/apply-patch+yaml", &wanted.to_string()).await;
     assert_eq!(
         response.expect(409)["message"],
         "Operation cannot be fulfilled on services \"a\": uid mismatch: the provided object specified uid u, and no existing object was found"
@@ -186,17 +188,17 @@ async fn a_dry_run_returns_the_result_and_stores_nothing() {
 #[tokio::test]
 async fn create_rejects_only_a_valid_nonzero_resource_version() {
     let client = client();
-    let of = |name: &str, version: &str| {
+    let with_version = |name: &str, version: &str| {
         let mut map = config_map(name);
         map["metadata"]["resourceVersion"] = json!(version);
         map
     };
     for path in [CONFIG_MAPS.to_owned(), format!("{CONFIG_MAPS}?dryRun=All")] {
-        let rejected = client.post(&path, &of("a", "5")).await.expect(422);
+        let rejected = client.post(&path, &with_version("a", "5")).await.expect(422);
         assert_eq!(rejected["details"]["causes"][0]["field"], "metadata.resourceVersion");
     }
     for (name, version) in [("b", "0"), ("c", "x")] {
-        client.post(CONFIG_MAPS, &of(name, version)).await.expect(201);
+        client.post(CONFIG_MAPS, &with_version(name, version)).await.expect(201);
     }
 }
 
@@ -242,7 +244,7 @@ async fn a_duplicate_create_allocates_nothing() {
 }
 
 #[tokio::test]
-async fn odd_names_in_paths_are_decoded_once() {
+async fn percent_encoded_names_in_paths_are_decoded_once() {
     let client = client();
     let response = client.get("/api/v1/namespaces/default/configmaps/%6bube%2Froot").await.expect(404);
     assert_eq!(response["message"], "configmaps \"kube/root\" not found");
@@ -267,12 +269,12 @@ async fn a_pod_is_bound_once() {
     let client = client();
     client.post(PODS, &pod("p", "")).await.expect(201);
     let binding = json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "n"}});
-    let at = format!("{PODS}/p/binding");
-    assert_eq!(client.post(&at, &binding).await.expect(201)["status"], "Success");
+    let request_path = format!("{PODS}/p/binding");
+    assert_eq!(client.post(&request_path, &binding).await.expect(201)["status"], "Success");
     let bound = client.get(&path(PODS, "p")).await.expect(200);
     assert_eq!(bound["spec"]["nodeName"], "n");
-    client.post(&at, &binding).await.expect(409);
-    client.post(&at, &json!({"metadata": {"name": "p"}, "target": {}})).await.expect(422);
+    client.post(&request_path, &binding).await.expect(409);
+    client.post(&request_path, &json!({"metadata": {"name": "p"}, "target": {}})).await.expect(422);
 }
 
 #[tokio::test]
@@ -289,12 +291,12 @@ async fn scale_and_events_v1_are_views_of_stored_objects() {
         },
     });
     client.post(deployments, &deployment).await.expect(201);
-    let at = format!("{deployments}/d/scale");
-    let mut scale = client.get(&at).await.expect(200);
+    let request_path = format!("{deployments}/d/scale");
+    let mut scale = client.get(&request_path).await.expect(200);
     assert_eq!((&scale["kind"], &scale["spec"]["replicas"]), (&json!("Scale"), &json!(2)));
     scale["spec"]["replicas"] = json!(5);
-    assert_eq!(client.put(&at, &scale).await.expect(200)["spec"]["replicas"], 5);
-    client.merge(&at, &json!({"spec": {"replicas": 7}})).await.expect(200);
+    assert_eq!(client.put(&request_path, &scale).await.expect(200)["spec"]["replicas"], 5);
+    client.merge(&request_path, &json!({"spec": {"replicas": 7}})).await.expect(200);
     assert_eq!(client.get(&path(deployments, "d")).await.expect(200)["spec"]["replicas"], 7);
     let event = json!({
         "metadata": {"name": "e"}, "eventTime": "2026-01-01T00:00:00.000000Z", "reportingController": "c",
@@ -345,13 +347,14 @@ async fn a_dropped_deletion_timestamp_has_no_field_manager() {
 
 /// A manager that applies the existing values becomes their owner, but its `managedFields` entry has no timestamp, because nothing changed.
 #[tokio::test]
-async fn an_apply_that_changes_nothing_has_no_time() {
+async fn a_no_op_apply_adds_a_managed_fields_entry_without_a_timestamp() {
     let client = client();
     let body =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"x": "y"}});
     for (manager, timed) in [("one", true), ("two", false)] {
-        let at = format!("{}?fieldManager={manager}", path(CONFIG_MAPS, "a"));
-        let response = client.request("PATCH", &at, "application/apply-patch+yaml", &body.to_string()).await;
+        let request_path = format!("{}?fieldManager={manager}", path(CONFIG_MAPS, "a"));
+        let response =
+            client.request("PATCH", &request_path, "application/apply-patch+yaml", &body.to_string()).await;
         let shown = response.json();
         let entries = shown["metadata"]["managedFields"].as_array().unwrap();
         let entry = entries.iter().find(|entry| entry["manager"] == manager).unwrap();
@@ -364,16 +367,16 @@ async fn an_apply_that_changes_nothing_has_no_time() {
 async fn events_v1_is_validated_strictly() {
     let client = client();
     let events = "/apis/events.k8s.io/v1/namespaces/default/events";
-    let poor =
+    let incomplete =
         json!({"metadata": {"name": "e"}, "regarding": {"kind": "Pod", "namespace": "default", "name": "p"}});
-    let rejected = client.post(events, &poor).await.expect(422);
+    let rejected = client.post(events, &incomplete).await.expect(422);
     assert_eq!(
         rejected["message"],
         json!(
             "Event \"e\" is invalid: [eventTime: Required value, type: Invalid value: \"\": has invalid value: ]"
         )
     );
-    let mut event = poor.clone();
+    let mut event = incomplete.clone();
     for (field, value) in [
         ("eventTime", "2026-01-01T00:00:00.000000Z"),
         ("type", "Normal"),
@@ -393,7 +396,7 @@ async fn events_v1_is_validated_strictly() {
     let core = "/api/v1/namespaces/default/events";
     client.merge(&path(core, "e"), &json!({"message": "new"})).await.expect(200);
     client
-        .post(core, &json!({"metadata": {"name": "f"}, "involvedObject": poor["regarding"]}))
+        .post(core, &json!({"metadata": {"name": "f"}, "involvedObject": incomplete["regarding"]}))
         .await
         .expect(201);
 }
@@ -412,12 +415,12 @@ async fn managers_of_an_unknown_version_are_dropped() {
         client.post(CONFIG_MAPS, &json!({"metadata": {"name": "m"}, "data": {"a": "b"}})).await.expect(201);
     object["metadata"]["managedFields"] =
         json!([entry("one", "v9"), entry("two", "v1"), entry("three", "apps/v1")]);
-    let left = client.put(&path(CONFIG_MAPS, "m"), &object).await.expect(200);
-    assert_eq!(left["metadata"]["managedFields"], json!([entry("two", "v1")]));
+    let updated = client.put(&path(CONFIG_MAPS, "m"), &object).await.expect(200);
+    assert_eq!(updated["metadata"]["managedFields"], json!([entry("two", "v1")]));
     object["metadata"]["managedFields"] = json!([entry("one", "v9")]);
-    object["metadata"]["resourceVersion"] = left["metadata"]["resourceVersion"].clone();
-    let left = client.put(&path(CONFIG_MAPS, "m"), &object).await.expect(200);
-    assert_eq!(left["metadata"].get("managedFields"), None);
+    object["metadata"]["resourceVersion"] = updated["metadata"]["resourceVersion"].clone();
+    let updated = client.put(&path(CONFIG_MAPS, "m"), &object).await.expect(200);
+    assert_eq!(updated["metadata"].get("managedFields"), None);
 }
 
 /// Without the limit on the number of objects and lists, a 3 MB body that repeats `{}` takes 2 GB of memory.

@@ -84,7 +84,7 @@ pub(crate) fn repeated(rng: &mut StdRng, item: &str) -> String {
 }
 
 /// Generates a long list or map.
-fn long(rng: &mut StdRng) -> String {
+fn long_list_or_map(rng: &mut StdRng) -> String {
     let item = pick(
         rng,
         &[
@@ -129,14 +129,16 @@ fn object(rng: &mut StdRng) -> String {
     let huge = "k".repeat(rng.random_range(0..20_000));
     let inner = match rng.random_range(0..6) {
         0 => value(rng, 5),
-        1 => format!("{{\"{}\":{}}}", pick(rng, &NAMES), long(rng)),
-        2 => format!("{{\"{huge}\":{}}}", long(rng)),
-        3 => format!("{{\"ports\":{}}}", long(rng)),
-        4 => format!("{{\"containers\":[{{\"name\":\"{huge}\",\"env\":{}}}]}}", long(rng)),
+        1 => format!("{{\"{}\":{}}}", pick(rng, &NAMES), long_list_or_map(rng)),
+        2 => format!("{{\"{huge}\":{}}}", long_list_or_map(rng)),
+        3 => format!("{{\"ports\":{}}}", long_list_or_map(rng)),
+        4 => format!("{{\"containers\":[{{\"name\":\"{huge}\",\"env\":{}}}]}}", long_list_or_map(rng)),
         _ => nested(rng),
     };
-    let place = pick(rng, &["spec", "metadata", "data", "endpoints", "status"]);
-    format!(r#"{{"apiVersion":"{version}","kind":"{kind}","metadata":{{"name":"a"}},"{place}":{inner}}}"#)
+    let top_level_field = pick(rng, &["spec", "metadata", "data", "endpoints", "status"]);
+    format!(
+        r#"{{"apiVersion":"{version}","kind":"{kind}","metadata":{{"name":"a"}},"{top_level_field}":{inner}}}"#
+    )
 }
 
 fn nested(rng: &mut StdRng) -> String {
@@ -255,7 +257,7 @@ fn operation(rng: &mut StdRng) -> String {
         pick(rng, &PATHS),
         pick(rng, &PATHS),
     );
-    let value = if rng.random_bool(0.1) { long(rng) } else { value(rng, 2) };
+    let value = if rng.random_bool(0.1) { long_list_or_map(rng) } else { value(rng, 2) };
     format!(r#"{{"op":"{op}","from":"{from}","path":"{path}","value":{value}}}"#)
 }
 
@@ -267,7 +269,7 @@ pub(crate) fn json_patch(rng: &mut StdRng) -> Vec<u8> {
         }
         1 => repeated(rng, r#"{"op":"copy","from":"/metadata","path":"/metadata/k@"}"#),
         2 => {
-            let list = long(rng);
+            let list = long_list_or_map(rng);
             format!(r#"{{"op":"add","path":"/spec/ports","value":{list}}},"#)
                 + &repeated(rng, r#"{"op":"add","path":"/spec/ports/0","value":1}"#)
         }
@@ -282,18 +284,23 @@ pub(crate) fn json_patch(rng: &mut StdRng) -> Vec<u8> {
 pub(crate) fn strategic_patch(rng: &mut StdRng) -> Vec<u8> {
     let text = match rng.random_range(0..4) {
         0 => object(rng),
-        1 => format!(r#"{{"spec":{{"ports":{},"$setElementOrder/ports":{}}}}}"#, long(rng), long(rng)),
+        1 => format!(
+            r#"{{"spec":{{"ports":{},"$setElementOrder/ports":{}}}}}"#,
+            long_list_or_map(rng),
+            long_list_or_map(rng)
+        ),
         2 => format!(
             r#"{{"metadata":{{"finalizers":{},"$deleteFromPrimitiveList/finalizers":{}}}}}"#,
-            long(rng),
-            long(rng)
+            long_list_or_map(rng),
+            long_list_or_map(rng)
         ),
         _ => {
-            let applied =
-                format!(r#"{{"spec":{{"ports":{}}}}}"#, long(rng)).replace('\\', "\\\\").replace('"', "\\\"");
+            let applied = format!(r#"{{"spec":{{"ports":{}}}}}"#, long_list_or_map(rng))
+                .replace('\\', "\\\\")
+                .replace('"', "\\\"");
             format!(
                 r#"{{"metadata":{{"annotations":{{"kubectl.kubernetes.io/last-applied-configuration":"{applied}"}}}},"spec":{{"ports":{}}}}}"#,
-                long(rng)
+                long_list_or_map(rng)
             )
         }
     };

@@ -41,12 +41,12 @@ fn run(target: &Target, seed: u64) -> Result<(), String> {
         + MEMORY_PER_CONTAINER * containers.min(service_lab_machinery::decode::scan::MAX_CONTAINERS);
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();
-    let begun = processor_time();
+    let started = processor_time();
     (target.run)(&body);
-    let taken = MEMORY.peak_usage().saturating_sub(before);
-    let time = processor_time().saturating_sub(begun);
-    if taken > allowed {
-        return Err(format!("{} bytes take {taken}, more than {allowed}", body.len()));
+    let peak_bytes = MEMORY.peak_usage().saturating_sub(before);
+    let time = processor_time().saturating_sub(started);
+    if peak_bytes > allowed {
+        return Err(format!("{} bytes take {peak_bytes}, more than {allowed}", body.len()));
     }
     if long_run().is_some() && time > MAX_CPU_TIME {
         return Err(format!("{} bytes take {time:?}", body.len()));
@@ -67,10 +67,10 @@ fn long_run() -> Option<Duration> {
 
 /// Runs all cases of a target, and appends the failed cases to `failures`.
 fn run_all(target: &Target, failures: &mut Vec<String>) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let first = long_run().map_or(0, |_| rand::random::<u64>() >> 1);
     let mut cases = 0;
-    while long_run().map_or(cases < CASES, |time| begun.elapsed() < time) {
+    while long_run().map_or(cases < CASES, |time| started.elapsed() < time) {
         let seed = first + cases;
         cases += 1;
         // If the process aborts, this line is the only record of the input.

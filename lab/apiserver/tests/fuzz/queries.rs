@@ -10,7 +10,7 @@ use crate::bodies::{damaged, pick, repeated};
 /// Generated queries and headers are truncated to this length, because the server does not accept a longer request line.
 const MAX_INPUT_BYTES: usize = 60_000;
 
-fn cut(mut bytes: Vec<u8>) -> Vec<u8> {
+fn truncate_input(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.truncate(MAX_INPUT_BYTES);
     bytes
 }
@@ -73,7 +73,7 @@ pub(crate) fn continue_token(rng: &mut StdRng) -> Vec<u8> {
         String::from_utf8_lossy(&inner).into_owned()
     };
     let encoded = damaged(rng, text);
-    cut([b"limit=1&continue=".to_vec(), escaped(&encoded)].concat())
+    truncate_input([b"limit=1&continue=".to_vec(), escaped(&encoded)].concat())
 }
 
 pub(crate) fn query(rng: &mut StdRng) -> Vec<u8> {
@@ -121,25 +121,25 @@ pub(crate) fn query(rng: &mut StdRng) -> Vec<u8> {
         };
         out.extend(pick(rng, &NAMES).as_bytes());
         out.push(b'=');
-        out.extend(if rng.random_bool(0.8) { escaped(&value) } else { plain(&value) });
+        out.extend(if rng.random_bool(0.8) { escaped(&value) } else { without_invalid_bytes(&value) });
         out.push(b'&');
     }
     if rng.random_bool(0.1) {
         out.extend(repeated(rng, "dryRun=@").replace(',', "&").into_bytes());
     }
-    cut(out)
+    truncate_input(out)
 }
 
 /// Percent-encodes everything except letters and digits.
 fn escaped(bytes: &[u8]) -> Vec<u8> {
-    let one = |byte: &u8| {
+    let encode_byte = |byte: &u8| {
         if byte.is_ascii_alphanumeric() { vec![*byte] } else { format!("%{byte:02X}").into_bytes() }
     };
-    bytes.iter().flat_map(one).collect()
+    bytes.iter().flat_map(encode_byte).collect()
 }
 
 /// Drops the bytes that cannot appear in a query value, and returns the remaining bytes without percent-encoding.
-fn plain(bytes: &[u8]) -> Vec<u8> {
+fn without_invalid_bytes(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().copied().filter(|byte| byte.is_ascii_graphic() && *byte != b'#' && *byte != b'&').collect()
 }
 
@@ -169,5 +169,5 @@ pub(crate) fn accept(rng: &mut StdRng) -> Vec<u8> {
     };
     let mut bytes = damaged(rng, text);
     bytes.retain(|byte| *byte == b'\t' || (*byte >= b' ' && *byte != 0x7f));
-    cut(bytes)
+    truncate_input(bytes)
 }

@@ -77,10 +77,10 @@ impl Server {
                 if path.starts_with("/openapi/") { 2 * MAX_RESPONSE_BYTES } else { MAX_RESPONSE_BYTES };
             assert!(response_body.len() < limit, "a response of {} bytes", response_body.len());
             // An invalid resource version is the only client error that gets a 500, as upstream.
-            let is_reported =
+            let is_invalid_resource_version =
                 String::from_utf8_lossy(&response_body).contains("resourceVersion: Invalid value");
             assert!(
-                code.as_u16() != 500 || is_reported,
+                code.as_u16() != 500 || is_invalid_resource_version,
                 "{method} {path}: {}",
                 String::from_utf8_lossy(&response_body)
             );

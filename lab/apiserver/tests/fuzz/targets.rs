@@ -27,20 +27,20 @@ pub(crate) fn targets() -> Vec<Target> {
     let extra_bytes = live().to_string().len();
     let target = |name, input, run| Target { name, input, run, base: 16 << 20, extra_bytes };
     vec![
-        target("json", bodies::json_body, |body| decoded(body, Media::Json)),
-        target("yaml", bodies::yaml_body, |body| decoded(body, Media::Yaml)),
-        target("protobuf", bodies::protobuf_body, |body| decoded(body, Media::Protobuf)),
+        target("json", bodies::json_body, |body| fuzz_decode(body, Media::Json)),
+        target("yaml", bodies::yaml_body, |body| fuzz_decode(body, Media::Yaml)),
+        target("protobuf", bodies::protobuf_body, |body| fuzz_decode(body, Media::Protobuf)),
         Target {
             // As upstream, `copy` operations may add 3 MiB of JSON regardless of the size of the patch.
             base: 96 << 20,
-            ..target("json-patch", bodies::json_patch, |body| patched(body, PatchForm::Json))
+            ..target("json-patch", bodies::json_patch, |body| fuzz_patch(body, PatchForm::Json))
         },
-        target("merge-patch", bodies::json_body, |body| patched(body, PatchForm::Merge)),
-        target("strategic-merge-patch", bodies::strategic_patch, |body| patched(body, PatchForm::Strategic)),
-        target("apply", bodies::json_body, applied),
-        target("apply-yaml", bodies::yaml_body, applied),
-        target("label-selector", queries::label_selector, labels_selected),
-        target("field-selector", queries::field_selector, fields_selected),
+        target("merge-patch", bodies::json_body, |body| fuzz_patch(body, PatchForm::Merge)),
+        target("strategic-merge-patch", bodies::strategic_patch, |raw| fuzz_patch(raw, PatchForm::Strategic)),
+        target("apply", bodies::json_body, fuzz_apply),
+        target("apply-yaml", bodies::yaml_body, fuzz_apply),
+        target("label-selector", queries::label_selector, fuzz_label_selector),
+        target("field-selector", queries::field_selector, fuzz_field_selector),
         target("continue-token", queries::continue_token, requests::list),
         target("query", queries::query, requests::list),
         target("accept", queries::accept, requests::accept),
@@ -81,7 +81,7 @@ pub(crate) fn live() -> Value {
     })
 }
 
-fn decoded(body: &[u8], media: Media) {
+fn fuzz_decode(body: &[u8], media: Media) {
     for kind in kinds() {
         for validation in [FieldValidation::Strict, FieldValidation::Warn] {
             assert_bounded_error(decode(kind, body, media, validation).err());
@@ -89,11 +89,11 @@ fn decoded(body: &[u8], media: Media) {
     }
 }
 
-fn patched(body: &[u8], form: PatchForm) {
+fn fuzz_patch(body: &[u8], form: PatchForm) {
     assert_bounded_error(patch(kinds()[0], &live(), form, body, FieldValidation::Strict).err());
 }
 
-fn applied(body: &[u8]) {
+fn fuzz_apply(body: &[u8]) {
     let context = ApplyContext {
         manager: "kubectl",
         subresource: None,
@@ -105,17 +105,17 @@ fn applied(body: &[u8]) {
     assert_bounded_error(apply(kinds()[0], None, body, &ApplyContext { force: true, ..context }).err());
 }
 
-fn labels_selected(body: &[u8]) {
+fn fuzz_label_selector(body: &[u8]) {
     let text = String::from_utf8_lossy(body);
     match service_api::labels::Selector::parse(&text) {
         Ok(selector) => {
             selector.matches(&BTreeMap::from([("a0".to_owned(), "b".to_owned())]));
         }
-        Err(error) => short(&error, body),
+        Err(error) => assert_bounded_selector_error(&error, body),
     }
 }
 
-fn fields_selected(body: &[u8]) {
+fn fuzz_field_selector(body: &[u8]) {
     let text = String::from_utf8_lossy(body);
     let parsed = service_api::fields::Selector::parse(&text).and_then(|mut selector| {
         selector.check("Pod")?;
@@ -125,12 +125,12 @@ fn fields_selected(body: &[u8]) {
         Ok(selector) => {
             selector.matches(|field| Cow::Owned(field.to_owned()));
         }
-        Err(error) => short(&error, body),
+        Err(error) => assert_bounded_selector_error(&error, body),
     }
 }
 
 /// Asserts that a selector's error message is at most a few times as long as the selector.
-fn short(error: &dyn std::fmt::Display, selector: &[u8]) {
+fn assert_bounded_selector_error(error: &dyn std::fmt::Display, selector: &[u8]) {
     let length = error.to_string().len();
     assert!(length < (64 << 10) + 8 * selector.len(), "a response of {length} bytes");
 }

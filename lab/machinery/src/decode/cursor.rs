@@ -8,25 +8,25 @@ use std::borrow::Cow;
 #[derive(Clone, Debug)]
 pub(super) struct Cursor<'a> {
     text: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Cursor<'a> {
     /// Creates a cursor at the start of `text`, which must be valid JSON.
     pub(super) fn new(text: &'a [u8]) -> Self {
-        Cursor { text, at: 0 }
+        Cursor { text, offset: 0 }
     }
 
     /// Advances by one byte.
     pub(super) fn step(&mut self) {
-        self.at += 1;
+        self.offset += 1;
     }
 
     /// Skips white space and returns the next byte. The JSON is valid, so such a byte exists wherever this is called.
     pub(super) fn peek(&mut self) -> u8 {
         loop {
-            match self.text.get(self.at) {
-                Some(b' ' | b'\t' | b'\n' | b'\r') => self.at += 1,
+            match self.text.get(self.offset) {
+                Some(b' ' | b'\t' | b'\n' | b'\r') => self.offset += 1,
                 Some(c) => return *c,
                 None => return 0,
             }
@@ -39,33 +39,33 @@ impl<'a> Cursor<'a> {
             return None;
         }
         if self.peek() == b',' {
-            self.at += 1;
+            self.offset += 1;
         }
         if self.peek() != b'"' {
-            self.at += 1;
+            self.offset += 1;
             *ended = true;
             return None;
         }
         let name = self.string();
         self.peek();
-        self.at += 1;
+        self.offset += 1;
         Some(name)
     }
 
     /// Returns whether there is another item in an array whose opening bracket has been read.
     pub(super) fn next_item(&mut self) -> bool {
         if self.peek() == b',' {
-            self.at += 1;
+            self.offset += 1;
         }
         if matches!(self.peek(), b']' | 0) {
-            self.at += 1;
+            self.offset += 1;
             return false;
         }
         true
     }
 
     pub(super) fn string(&mut self) -> Cow<'a, str> {
-        let start = self.at;
+        let start = self.offset;
         let mut end = start + 1;
         let mut plain = true;
         while let Some(c) = self.text.get(end) {
@@ -78,7 +78,7 @@ impl<'a> Cursor<'a> {
                 _ => end += 1,
             }
         }
-        self.at = end + 1;
+        self.offset = end + 1;
         if plain {
             return String::from_utf8_lossy(self.text.get(start + 1..end).unwrap_or_default());
         }
@@ -89,11 +89,11 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn number(&mut self) -> &'a str {
-        let start = self.at;
-        while let Some(b'-' | b'+' | b'.' | b'e' | b'E' | b'0'..=b'9') = self.text.get(self.at) {
-            self.at += 1;
+        let start = self.offset;
+        while let Some(b'-' | b'+' | b'.' | b'e' | b'E' | b'0'..=b'9') = self.text.get(self.offset) {
+            self.offset += 1;
         }
-        self.text.get(start..self.at).and_then(|t| std::str::from_utf8(t).ok()).unwrap_or_default()
+        self.text.get(start..self.offset).and_then(|t| std::str::from_utf8(t).ok()).unwrap_or_default()
     }
 
     /// Skips one value.
@@ -106,21 +106,21 @@ impl<'a> Cursor<'a> {
                 }
                 b'{' | b'[' => {
                     depth += 1;
-                    self.at += 1;
+                    self.offset += 1;
                     continue;
                 }
                 b'}' | b']' => {
                     depth = depth.saturating_sub(1);
-                    self.at += 1;
+                    self.offset += 1;
                 }
                 b',' | b':' => {
-                    self.at += 1;
+                    self.offset += 1;
                     continue;
                 }
                 0 => return,
                 _ => {
-                    while self.text.get(self.at).is_some_and(|c| !b",:]} \t\n\r".contains(c)) {
-                        self.at += 1;
+                    while self.text.get(self.offset).is_some_and(|c| !b",:]} \t\n\r".contains(c)) {
+                        self.offset += 1;
                     }
                 }
             }

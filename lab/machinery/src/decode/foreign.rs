@@ -64,7 +64,7 @@ const OLDER_VERSIONS: &[(&str, &str, &str)] = &[
 const COMPATIBLE_VERSIONS: &[(&str, &str, &str)] = &[("policy", "v1beta1", "Eviction")];
 
 /// Fills in a missing `apiVersion` or `kind` from the expected schema.
-pub(super) fn named(expected: &KindSchema, api_version: &str, kind: &str) -> DeclaredKind {
+pub(super) fn declared_kind(expected: &KindSchema, api_version: &str, kind: &str) -> DeclaredKind {
     let (group, version) = match api_version.split_once('/') {
         Some((group, version)) => (group, version),
         None if api_version.is_empty() => (expected.group, expected.version),
@@ -75,27 +75,31 @@ pub(super) fn named(expected: &KindSchema, api_version: &str, kind: &str) -> Dec
 }
 
 /// Checks that the body has the expected kind and version.
-pub(super) fn check(expected: &'static KindSchema, named: &DeclaredKind) -> Result<(), KindMismatch> {
-    let DeclaredKind { group, version, kind } = named;
-    let alike = || COMPATIBLE_VERSIONS.contains(&(group.as_str(), version.as_str(), kind.as_str()));
-    if kind == expected.kind && group == expected.group && (version == expected.version || alike()) {
+pub(super) fn check(expected: &'static KindSchema, declared: &DeclaredKind) -> Result<(), KindMismatch> {
+    let DeclaredKind { group, version, kind } = declared;
+    let is_compatible_version =
+        || COMPATIBLE_VERSIONS.contains(&(group.as_str(), version.as_str(), kind.as_str()));
+    if kind == expected.kind
+        && group == expected.group
+        && (version == expected.version || is_compatible_version())
+    {
         return Ok(());
     }
     let api_version = if group.is_empty() { version.clone() } else { format!("{group}/{version}") };
-    let lists = |list: &[(&str, &str, &str)], kind: &str| {
+    let is_listed = |list: &[(&str, &str, &str)], kind: &str| {
         list.iter().any(|(g, v, kinds)| g == group && v == version && kinds.split(' ').any(|k| k == kind))
     };
     // A list kind is known if the kind of its items is known.
     let item = kind.strip_suffix("List").unwrap_or(kind);
     let known = schema::find(group, version, item).is_some()
-        || lists(OTHER_KINDS, item)
-        || lists(OLDER_VERSIONS, item);
+        || is_listed(OTHER_KINDS, item)
+        || is_listed(OLDER_VERSIONS, item);
     if !known {
         return Err(KindMismatch::Kind(format!(
             "no kind {kind:?} is registered for version {api_version:?} in scheme \"pkg/api/legacyscheme/scheme.go:30\""
         )));
     }
-    if kind == expected.kind && lists(OLDER_VERSIONS, kind) {
+    if kind == expected.kind && is_listed(OLDER_VERSIONS, kind) {
         return Err(KindMismatch::Version(format!(
             "the API version in the data ({api_version}) does not match the expected API version ({})",
             expected.api_version
@@ -112,10 +116,10 @@ pub(super) fn check(expected: &'static KindSchema, named: &DeclaredKind) -> Resu
 pub(crate) fn is_version_of(kind: &KindSchema, api_version: &str) -> bool {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let older = |(g, v, name): &(&str, &str, &str)| *g == group && *v == version && *name == kind.kind;
-    let gone = kind.group == "discovery.k8s.io";
+    let older_versions_removed = kind.group == "discovery.k8s.io";
     api_version == kind.api_version
         || (kind.is_untyped() && group == kind.group)
-        || (!gone && OLDER_VERSIONS.iter().any(older))
+        || (!older_versions_removed && OLDER_VERSIONS.iter().any(older))
 }
 
 /// Returns the Go package of the kind's internal (unversioned) type in upstream, for use in error messages.

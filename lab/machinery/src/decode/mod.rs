@@ -71,23 +71,23 @@ pub fn decode(
     validation: FieldValidation,
 ) -> Result<Decoded, Box<Status>> {
     let unrecognized = |error: &dyn std::fmt::Display| unrecognized(kind, body, error);
-    let (text, mut strict) = as_json(kind, body, media)?;
+    let (text, mut strict_errors) = as_json(kind, body, media)?;
     let text = &*text;
-    let no_meta = |e: &dyn std::fmt::Display| {
+    let type_meta_error = |e: &dyn std::fmt::Display| {
         unrecognized(&format_args!("couldn't get version/kind; json parse error: {e}"))
     };
-    scan::check(text).map_err(|e| no_meta(&e))?;
-    let (api_version, sent_kind) = typed::type_meta(text).map_err(|e| no_meta(&e))?;
+    scan::check(text).map_err(|e| type_meta_error(&e))?;
+    let (api_version, sent_kind) = typed::type_meta(text).map_err(|e| type_meta_error(&e))?;
     if api_version.matches('/').count() > 1 {
         return Err(unrecognized(&format_args!("unexpected GroupVersion string: {api_version}")));
     }
-    let named = foreign::named(kind, &api_version, &sent_kind);
-    let cannot_handle = |error: &dyn std::fmt::Display| cannot_handle(&named, kind, error);
-    foreign::check(kind, &named).map_err(|e| match e {
+    let declared = foreign::declared_kind(kind, &api_version, &sent_kind);
+    let cannot_handle = |error: &dyn std::fmt::Display| cannot_handle(&declared, kind, error);
+    foreign::check(kind, &declared).map_err(|e| match e {
         // A body of another kind is first decoded as the kind that it declares, so that a type error is reported before the mismatch of
         // kinds.
         foreign::KindMismatch::Kind(message) => {
-            match named.schema().map(|other| typed::read(other.root(), text)) {
+            match declared.schema().map(|other| typed::read(other.root(), text)) {
                 Some(Err(fault)) => cannot_handle(&fault),
                 _ => cannot_handle(&message),
             }
@@ -95,14 +95,14 @@ pub fn decode(
         foreign::KindMismatch::Version(message) => bad_request(message),
     })?;
     let (map, findings) = typed::read(kind.root(), text).map_err(|e| cannot_handle(&e))?;
-    strict.extend(findings.strict);
-    if validation == FieldValidation::Strict && !strict.is_empty() {
-        return Err(cannot_handle(&format_args!("strict decoding error: {}", strict.join(", "))));
+    strict_errors.extend(findings.strict);
+    if validation == FieldValidation::Strict && !strict_errors.is_empty() {
+        return Err(cannot_handle(&format_args!("strict decoding error: {}", strict_errors.join(", "))));
     }
     if validation == FieldValidation::Ignore {
-        strict.clear();
+        strict_errors.clear();
     }
-    let warnings = strict.into_iter().map(yaml_warning).collect();
+    let warnings = strict_errors.into_iter().map(yaml_warning).collect();
     Ok(Decoded { value: with_type_meta(kind, map), warnings })
 }
 
@@ -111,27 +111,27 @@ fn unrecognized(kind: &KindSchema, body: &[u8], error: &dyn std::fmt::Display) -
     bad_request(format!(
         "the object provided is unrecognized (must be of type {}): {error} ({})",
         kind.kind,
-        summary(body)
+        body_excerpt(body)
     ))
 }
 
 /// Returns the error for a body that does not match its declared kind, or whose kind does not match the resource.
 fn cannot_handle(
-    named: &foreign::DeclaredKind,
+    declared: &foreign::DeclaredKind,
     kind: &KindSchema,
     error: &dyn std::fmt::Display,
 ) -> Box<Status> {
     bad_request(format!(
         "{} in version {:?} cannot be handled as a {}: {error}",
-        named.kind, named.version, kind.kind
+        declared.kind, declared.version, kind.kind
     ))
 }
 
 /// JSON text, and the strict decoding errors found while converting the body to JSON.
-type Text<'a> = (Cow<'a, [u8]>, Vec<String>);
+type JsonWithErrors<'a> = (Cow<'a, [u8]>, Vec<String>);
 
 /// Converts a body to JSON. Also returns the strict decoding errors of the original format.
-fn as_json<'a>(kind: &KindSchema, body: &'a [u8], media: Media) -> Result<Text<'a>, Box<Status>> {
+fn as_json<'a>(kind: &KindSchema, body: &'a [u8], media: Media) -> Result<JsonWithErrors<'a>, Box<Status>> {
     match media {
         Media::Json => Ok((Cow::Borrowed(body), Vec::new())),
         Media::Yaml => {
@@ -148,7 +148,7 @@ fn as_json<'a>(kind: &KindSchema, body: &'a [u8], media: Media) -> Result<Text<'
             let value = protobuf::to_json(body, kind.api_version, kind.kind).map_err(|e| match e {
                 Unreadable::Envelope(fault) => unrecognized(kind, body, &fault),
                 Unreadable::Object { api_version, kind: sent, fault } => {
-                    cannot_handle(&foreign::named(kind, &api_version, &sent), kind, &fault)
+                    cannot_handle(&foreign::declared_kind(kind, &api_version, &sent), kind, &fault)
                 }
             })?;
             Ok((Cow::Owned(value.to_string().into_bytes()), Vec::new()))
@@ -228,7 +228,7 @@ pub(crate) fn failure(code: i32, reason: &str, message: impl Into<String>) -> Bo
 }
 
 /// Quotes an unreadable body as upstream does: the first 30 bytes, as text if the body starts with `{` and in hex otherwise.
-fn summary(body: &[u8]) -> String {
+fn body_excerpt(body: &[u8]) -> String {
     const MAX: usize = 30;
     let head = body.get(..MAX).unwrap_or(body);
     let shown = match body.first() {

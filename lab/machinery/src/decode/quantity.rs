@@ -1,10 +1,10 @@
 //! Resource quantities in their canonical form (`1000m` is `1`), as the API server prints them.
 
 /// Go's error message for an invalid quantity.
-const FORMAT: &str =
+const FORMAT_ERROR: &str =
     "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'";
 
-const DECIMAL: [(&str, i32); 11] = [
+const DECIMAL_SUFFIXES: [(&str, i32); 11] = [
     ("n", -9),
     ("u", -6),
     ("m", -3),
@@ -17,7 +17,8 @@ const DECIMAL: [(&str, i32); 11] = [
     ("E", 18),
     ("", 21),
 ];
-const BINARY: [(&str, u32); 6] = [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40), ("Pi", 50), ("Ei", 60)];
+const BINARY_SUFFIXES: [(&str, u32); 6] =
+    [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40), ("Pi", 50), ("Ei", 60)];
 
 /// Returns the canonical form of `text`, or Go's error.
 ///
@@ -32,22 +33,25 @@ pub(super) fn canonical(text: &str) -> Result<String, &'static str> {
     let end = body.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(body.len());
     let (number, suffix) = body.split_at(end);
     if number.is_empty() || number == "." || number.matches('.').count() > 1 {
-        return Err(FORMAT);
+        return Err(FORMAT_ERROR);
     }
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if let Some((_, bits)) = BINARY.iter().find(|(s, _)| *s == suffix) {
-        return Ok(binary(whole, fraction, *bits).map_or_else(|| text.to_owned(), |s| signed(sign, s)));
+    if let Some((_, bits)) = BINARY_SUFFIXES.iter().find(|(s, _)| *s == suffix) {
+        return Ok(
+            canonical_binary(whole, fraction, *bits).map_or_else(|| text.to_owned(), |s| signed(sign, s))
+        );
     }
-    let (exponent, scientific) = exponent(suffix).ok_or(FORMAT)?;
-    Ok(decimal(whole, fraction, exponent, scientific).map_or_else(|| text.to_owned(), |s| signed(sign, s)))
+    let (exponent, scientific) = parse_exponent(suffix).ok_or(FORMAT_ERROR)?;
+    Ok(canonical_decimal(whole, fraction, exponent, scientific)
+        .map_or_else(|| text.to_owned(), |s| signed(sign, s)))
 }
 
 fn signed(sign: &str, text: String) -> String {
     if text == "0" { text } else { format!("{sign}{text}") }
 }
 
-fn exponent(suffix: &str) -> Option<(i32, bool)> {
-    if let Some((_, exponent)) = DECIMAL.iter().take(10).find(|(s, _)| *s == suffix) {
+fn parse_exponent(suffix: &str) -> Option<(i32, bool)> {
+    if let Some((_, exponent)) = DECIMAL_SUFFIXES.iter().take(10).find(|(s, _)| *s == suffix) {
         return Some((*exponent, false));
     }
     let digits = suffix.strip_prefix(['e', 'E'])?;
@@ -66,7 +70,7 @@ fn nanos(whole: &str, fraction: &str, exponent: i32) -> Option<i128> {
     }
 }
 
-fn decimal(whole: &str, fraction: &str, exponent: i32, scientific: bool) -> Option<String> {
+fn canonical_decimal(whole: &str, fraction: &str, exponent: i32, scientific: bool) -> Option<String> {
     let mut value = nanos(whole, fraction, exponent)?;
     if value == 0 {
         return Some("0".to_owned());
@@ -79,22 +83,22 @@ fn decimal(whole: &str, fraction: &str, exponent: i32, scientific: bool) -> Opti
     if scientific {
         return Some(if exponent == 0 { value.to_string() } else { format!("{value}e{exponent}") });
     }
-    let suffix = DECIMAL.iter().find(|(_, e)| *e == exponent)?.0;
+    let suffix = DECIMAL_SUFFIXES.iter().find(|(_, e)| *e == exponent)?.0;
     Some(format!("{value}{suffix}"))
 }
 
-fn binary(whole: &str, fraction: &str, bits: u32) -> Option<String> {
+fn canonical_binary(whole: &str, fraction: &str, bits: u32) -> Option<String> {
     let base = nanos(whole, fraction, 0)?.checked_mul(1_i128.checked_shl(bits)?)?;
     if base % 1_000_000_000 != 0 {
         // If a quantity with a binary suffix is not a whole number, Go prints it with a decimal suffix.
-        return decimal(&base.to_string(), "", -9, false);
+        return canonical_decimal(&base.to_string(), "", -9, false);
     }
     let mut value = base / 1_000_000_000;
     if value == 0 {
         return Some("0".to_owned());
     }
     let mut suffix = "";
-    for (name, _) in BINARY {
+    for (name, _) in BINARY_SUFFIXES {
         if value % 1024 != 0 {
             break;
         }
@@ -134,6 +138,6 @@ mod tests {
     #[case("1x")]
     #[case("1.2.3")]
     fn invalid_quantities_are_rejected(#[case] text: &str) {
-        assert_eq!(canonical(text), Err(FORMAT));
+        assert_eq!(canonical(text), Err(FORMAT_ERROR));
     }
 }

@@ -165,16 +165,16 @@ impl Scan<'_> {
         }
     }
 
-    fn digits(&mut self) {
+    fn skip_digits(&mut self) {
         while self.text.get(self.at).is_some_and(u8::is_ascii_digit) {
             self.at += 1;
         }
     }
 
-    fn digit(&mut self, place: &'static str) -> Result<(), SyntaxError> {
+    fn expect_digit(&mut self, error_context: &'static str) -> Result<(), SyntaxError> {
         match self.next()? {
             b'0'..=b'9' => Ok(()),
-            c => Err(SyntaxError::Character(c, place)),
+            c => Err(SyntaxError::Character(c, error_context)),
         }
     }
 
@@ -182,21 +182,21 @@ impl Scan<'_> {
         let first = if first == b'-' { self.next()? } else { first };
         match first {
             b'0' => {}
-            b'1'..=b'9' => self.digits(),
+            b'1'..=b'9' => self.skip_digits(),
             c => return Err(SyntaxError::Character(c, "in numeric literal")),
         }
         if self.text.get(self.at) == Some(&b'.') {
             self.at += 1;
-            self.digit("after decimal point in numeric literal")?;
-            self.digits();
+            self.expect_digit("after decimal point in numeric literal")?;
+            self.skip_digits();
         }
         if let Some(b'e' | b'E') = self.text.get(self.at) {
             self.at += 1;
             if let Some(b'+' | b'-') = self.text.get(self.at) {
                 self.at += 1;
             }
-            self.digit("in exponent of numeric literal")?;
-            self.digits();
+            self.expect_digit("in exponent of numeric literal")?;
+            self.skip_digits();
         }
         Ok(())
     }
@@ -264,19 +264,19 @@ mod tests {
 
     #[test]
     fn the_container_limit_ignores_brackets_in_strings() {
-        let of = |count: usize| format!("[{}]", vec!["{}"; count - 1].join(","));
-        assert_eq!(check(of(MAX_CONTAINERS).as_bytes()), Ok(()));
-        assert_eq!(check(of(MAX_CONTAINERS + 1).as_bytes()), Err(SyntaxError::Containers));
+        let with_containers = |count: usize| format!("[{}]", vec!["{}"; count - 1].join(","));
+        assert_eq!(check(with_containers(MAX_CONTAINERS).as_bytes()), Ok(()));
+        assert_eq!(check(with_containers(MAX_CONTAINERS + 1).as_bytes()), Err(SyntaxError::Containers));
         assert_eq!(check(format!("[\"{}\"]", "[{".repeat(MAX_CONTAINERS)).as_bytes()), Ok(()));
     }
 
     proptest! {
         #[test]
         fn agrees_with_serde(text in r#"[\[\]{}",:0-9a-e.\\truefalsn -]{0,12}"#) {
-            let theirs = serde_json::from_str::<serde::de::IgnoredAny>(&text);
+            let serde_result = serde_json::from_str::<serde::de::IgnoredAny>(&text);
             // When serde builds a value, it also rejects lone surrogates and numbers that are too large for a float. `IgnoredAny` builds no
             // value, so serde checks only the syntax here.
-            prop_assert_eq!(check(text.as_bytes()).is_ok(), theirs.is_ok(), "{}", text);
+            prop_assert_eq!(check(text.as_bytes()).is_ok(), serde_result.is_ok(), "{}", text);
         }
     }
 }

@@ -7,11 +7,11 @@ use serde_json::json;
 use super::*;
 use crate::schema;
 
-fn service(body: &str, validation: FieldValidation) -> Result<Decoded, Box<Status>> {
+fn decode_service(body: &str, validation: FieldValidation) -> Result<Decoded, Box<Status>> {
     decode(schema::find("", "v1", "Service").unwrap(), body.as_bytes(), Media::Json, validation)
 }
 
-fn message(result: Result<Decoded, Box<Status>>) -> String {
+fn error_message(result: Result<Decoded, Box<Status>>) -> String {
     let status = result.unwrap_err();
     assert_eq!(status.code, Some(400));
     assert_eq!(status.reason.as_deref(), Some("BadRequest"));
@@ -78,7 +78,7 @@ const PREFIX: &str = "Service in version \"v1\" cannot be handled as a Service: 
     r#"parsing time "x" as "2006-01-02T15:04:05Z07:00": cannot parse "x" as "2006""#
 )]
 fn type_errors_have_go_messages(#[case] body: &str, #[case] text: &str) {
-    assert_eq!(message(service(body, FieldValidation::Ignore)), format!("{PREFIX}{text}"));
+    assert_eq!(error_message(decode_service(body, FieldValidation::Ignore)), format!("{PREFIX}{text}"));
 }
 
 #[rstest]
@@ -87,9 +87,9 @@ fn type_errors_have_go_messages(#[case] body: &str, #[case] text: &str) {
 #[case("[]", r#"couldn't get version/kind; json parse error: json: cannot unmarshal array into Go value of type struct { APIVersion string "json:\"apiVersion,omitempty\""; Kind string "json:\"kind,omitempty\"" } (5b5d)"#)]
 #[case(r#"{"kind":5}"#, r#"couldn't get version/kind; json parse error: json: cannot unmarshal number into Go struct field .kind of type string ({"kind":5})"#)]
 #[case(r#"{"apiVersion":"a/b/c"}"#, r#"unexpected GroupVersion string: a/b/c ({"apiVersion":"a/b/c"})"#)]
-fn unrecognized_bodies(#[case] body: &str, #[case] text: &str) {
+fn a_body_without_a_readable_kind_is_rejected(#[case] body: &str, #[case] text: &str) {
     let expected = format!("the object provided is unrecognized (must be of type Service): {text}");
-    assert_eq!(message(service(body, FieldValidation::Warn)), expected);
+    assert_eq!(error_message(decode_service(body, FieldValidation::Warn)), expected);
 }
 
 #[rstest]
@@ -103,24 +103,24 @@ fn bodies_of_another_kind_or_version_are_rejected(
     #[case] text: &str,
 ) {
     let body = json!({"apiVersion": api_version, "kind": kind}).to_string();
-    assert_eq!(message(service(&body, FieldValidation::Warn)), text);
+    assert_eq!(error_message(decode_service(&body, FieldValidation::Warn)), text);
 }
 
 #[test]
 fn a_body_of_another_kind_is_first_decoded_as_that_kind() {
     let body = r#"{"apiVersion":"v1","kind":"Pod","spec":{"containers":"x"}}"#;
     assert_eq!(
-        message(service(body, FieldValidation::Warn)),
+        error_message(decode_service(body, FieldValidation::Warn)),
         "Pod in version \"v1\" cannot be handled as a Service: json: cannot unmarshal string into Go struct field \
          PodSpec.spec.containers of type []v1.Container"
     );
 }
 
-const TWICE: &str = r#"{"spec":{"colour":"red","ports":[{"port":80,"speed":9}],"type":"A","type":"ClusterIP"},"extra":{"x":[1,"]"]}}"#;
+const WITH_UNKNOWN_AND_DUPLICATE_FIELDS: &str = r#"{"spec":{"colour":"red","ports":[{"port":80,"speed":9}],"type":"A","type":"ClusterIP"},"extra":{"x":[1,"]"]}}"#;
 
 #[test]
 fn field_validation_controls_unknown_and_duplicate_fields() {
-    let strict = message(service(TWICE, FieldValidation::Strict));
+    let strict = error_message(decode_service(WITH_UNKNOWN_AND_DUPLICATE_FIELDS, FieldValidation::Strict));
     assert_eq!(
         strict,
         format!(
@@ -128,9 +128,9 @@ fn field_validation_controls_unknown_and_duplicate_fields() {
              duplicate field \"spec.type\", unknown field \"extra\""
         )
     );
-    let warned = service(TWICE, FieldValidation::Warn).unwrap();
+    let warned = decode_service(WITH_UNKNOWN_AND_DUPLICATE_FIELDS, FieldValidation::Warn).unwrap();
     assert_eq!(warned.warnings.len(), 4);
-    let ignored = service(TWICE, FieldValidation::Ignore).unwrap();
+    let ignored = decode_service(WITH_UNKNOWN_AND_DUPLICATE_FIELDS, FieldValidation::Ignore).unwrap();
     assert!(ignored.warnings.is_empty());
     assert_eq!(warned.value, ignored.value);
     assert_eq!(ignored.value["spec"], json!({"ports": [{"port": 80}], "type": "ClusterIP"}));
@@ -143,7 +143,7 @@ fn empty_values_are_omitted_as_in_go() {
         "spec": {"clusterIP": "", "ipFamilyPolicy": "", "publishNotReadyAddresses": false, "ports": [],
                  "allocateLoadBalancerNodePorts": false, "sessionAffinityConfig": {}, "healthCheckNodePort": 0}
     });
-    let decoded = service(&body.to_string(), FieldValidation::Strict).unwrap();
+    let decoded = decode_service(&body.to_string(), FieldValidation::Strict).unwrap();
     assert_eq!(
         decoded.value,
         json!({
@@ -155,7 +155,7 @@ fn empty_values_are_omitted_as_in_go() {
 }
 
 #[test]
-fn endpoint_slices_print_their_lists_and_conditions() {
+fn decoding_an_endpoint_slice_keeps_null_ports_and_empty_conditions() {
     let kind = schema::find("discovery.k8s.io", "v1", "EndpointSlice").unwrap();
     let body = br#"{"addressType":"IPv4","endpoints":[{"addresses":["10.1.2.3"],"conditions":{"ready":false}},{"addresses":["10.1.2.4"]}]}"#;
     let value = decode(kind, body, Media::Json, FieldValidation::Strict).unwrap().value;
@@ -203,7 +203,7 @@ fn integers_keep_64_bits() {
 
 #[test]
 fn normalising_a_decoded_object_changes_nothing() {
-    let decoded = service(TWICE, FieldValidation::Ignore).unwrap().value;
+    let decoded = decode_service(WITH_UNKNOWN_AND_DUPLICATE_FIELDS, FieldValidation::Ignore).unwrap().value;
     let kind = schema::find("", "v1", "Service").unwrap();
     assert_eq!(normalise(kind, &decoded).unwrap(), decoded);
 }

@@ -49,11 +49,17 @@ pub(super) fn parse_micros(text: &str) -> Result<Timestamp, String> {
 
 fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
     let failed = |rest: &str, part: &str| {
-        Err(format!("parsing time {} as {}: cannot parse {} as {}", q(text), q(layout), q(rest), q(part)))
+        Err(format!(
+            "parsing time {} as {}: cannot parse {} as {}",
+            quoted(text),
+            quoted(layout),
+            quoted(rest),
+            quoted(part)
+        ))
     };
-    let rejected = |why: &str| format!("parsing time {}: {why}", q(text));
+    let rejected = |why: &str| format!("parsing time {}: {why}", quoted(text));
     let mut rest = text;
-    for (digits, part, after, range) in PARTS {
+    for (digits, part, separator, range) in PARTS {
         if rest.len() < digits || !rest.bytes().take(digits).all(|b| b.is_ascii_digit()) {
             return failed(rest, part);
         }
@@ -62,9 +68,9 @@ fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
             return Err(rejected(&format!("{name} out of range")));
         }
         rest = &rest[digits..];
-        match rest.strip_prefix(after) {
+        match rest.strip_prefix(separator) {
             Some(tail) => rest = tail,
-            None => return failed(rest, after),
+            None => return failed(rest, separator),
         }
     }
     let zone = match rest.strip_prefix('.') {
@@ -83,7 +89,7 @@ fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
     let Some(length) = zone_length(zone) else { return failed(zone, "Z07:00") };
     let (_, extra) = zone.split_at(length);
     if !extra.is_empty() {
-        return Err(rejected(&format!("extra text: {}", q(extra))));
+        return Err(rejected(&format!("extra text: {}", quoted(extra))));
     }
     text.parse().map_err(|_| rejected("day out of range"))
 }
@@ -97,7 +103,7 @@ fn zone_length(text: &str) -> Option<usize> {
     }
 }
 
-fn q(text: &str) -> String {
+fn quoted(text: &str) -> String {
     format!("{text:?}")
 }
 

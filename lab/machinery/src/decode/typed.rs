@@ -21,7 +21,7 @@ const MAX_UNTYPED_DEPTH: usize = 200;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TypeError {
     /// The JSON value has a different type than the Go field.
-    #[error("json: cannot unmarshal {value} into Go {} of type {go}", place(.strukt, .path))]
+    #[error("json: cannot unmarshal {value} into Go {} of type {go}", error_location(.strukt, .path))]
     Mismatch {
         /// Go's description of the value that was sent, such as `string` or `number 80.5`.
         value: String,
@@ -72,7 +72,7 @@ impl TypeError {
     }
 }
 
-fn place(strukt: &str, path: &str) -> String {
+fn error_location(strukt: &str, path: &str) -> String {
     if path.is_empty() { "value".to_owned() } else { format!("struct field {strukt}.{path}") }
 }
 
@@ -146,7 +146,7 @@ pub(crate) fn duplicates(text: &[u8]) -> Vec<String> {
     let mut reader =
         Reader { cursor: Cursor::new(text), path: Vec::new(), strukt: "", findings: Findings::default() };
     // The only possible error is that the depth limit was reached. It is ignored, and the duplicates found until then are returned.
-    let _ = reader.any(0);
+    let _ = reader.untyped_value(0);
     reader.findings.strict
 }
 
@@ -174,20 +174,20 @@ impl<'a> Reader<'a> {
         let mut ended = false;
         while let Some(name) = self.cursor.next_member(&mut ended) {
             let Some((at, field)) = strukt.field(&name) else {
-                self.strict("unknown", Segment::Key(name));
+                self.record_strict_error("unknown", Segment::Key(name));
                 self.cursor.skip();
                 continue;
             };
             let bit = 1_u128 << (at & 127);
-            let again = seen & bit != 0;
+            let is_duplicate = seen & bit != 0;
             seen |= bit;
-            if again {
-                self.strict("duplicate", Segment::Field(field.name));
+            if is_duplicate {
+                self.record_strict_error("duplicate", Segment::Field(field.name));
             }
             self.path.push(Segment::Field(field.name));
             let value = self.value(&field.ty)?;
             self.path.pop();
-            put(&mut map, field, value, again);
+            insert_field(&mut map, field, value, is_duplicate);
         }
         for (name, zero) in &strukt.always {
             if !map.contains_key(name) {
@@ -236,7 +236,7 @@ impl<'a> Reader<'a> {
         while let Some(key) = self.cursor.next_member(&mut ended) {
             let owned = key.clone().into_owned();
             if entries.contains_key(&owned) {
-                self.strict("duplicate", Segment::Key(key.clone()));
+                self.record_strict_error("duplicate", Segment::Key(key.clone()));
             }
             self.path.push(Segment::Key(key));
             let value = self.value(&map.value)?.unwrap_or_else(|| zero(&map.value));
@@ -248,7 +248,7 @@ impl<'a> Reader<'a> {
 
     fn scalar(&mut self, scalar: Scalar, ty: &Type, first: u8) -> Result<Value, TypeError> {
         match (scalar, first) {
-            (Scalar::Any, _) => self.any(0),
+            (Scalar::Any, _) => self.untyped_value(0),
             (Scalar::String | Scalar::IntOrString, b'"') => {
                 Ok(Value::String(self.cursor.string().into_owned()))
             }
@@ -288,14 +288,14 @@ impl<'a> Reader<'a> {
             }
             (Scalar::Bytes, b'"') => {
                 let text = self.cursor.string();
-                bytes(&text).map(Value::String)
+                canonical_base64(&text).map(Value::String)
             }
             _ => Err(self.mismatch(ty)),
         }
     }
 
     /// Reads a value without a schema. Integers stay integers.
-    fn any(&mut self, depth: usize) -> Result<Value, TypeError> {
+    fn untyped_value(&mut self, depth: usize) -> Result<Value, TypeError> {
         if depth > MAX_UNTYPED_DEPTH {
             return Err(TypeError::Custom("exceeded max depth".to_owned()));
         }
@@ -307,10 +307,10 @@ impl<'a> Reader<'a> {
                 while let Some(key) = self.cursor.next_member(&mut ended) {
                     let owned = key.clone().into_owned();
                     if map.contains_key(&owned) {
-                        self.strict("duplicate", Segment::Key(key.clone()));
+                        self.record_strict_error("duplicate", Segment::Key(key.clone()));
                     }
                     self.path.push(Segment::Key(key));
-                    let value = self.any(depth + 1)?;
+                    let value = self.untyped_value(depth + 1)?;
                     self.path.pop();
                     map.insert(owned, value);
                 }
@@ -321,7 +321,7 @@ impl<'a> Reader<'a> {
                 self.cursor.step();
                 while self.cursor.next_item() {
                     self.path.push(Segment::Index(items.len()));
-                    let item = self.any(depth + 1)?;
+                    let item = self.untyped_value(depth + 1)?;
                     self.path.pop();
                     items.push(item);
                 }
@@ -347,7 +347,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn strict(&mut self, what: &str, last: Segment<'a>) {
+    fn record_strict_error(&mut self, what: &str, last: Segment<'a>) {
         if self.findings.strict.len() >= MAX_STRICT_ERRORS {
             return;
         }
@@ -364,8 +364,8 @@ impl<'a> Reader<'a> {
                     path.push_str(&at.to_string());
                     path.push(']');
                 }
-                Segment::Field(name) => dotted(&mut path, name),
-                Segment::Key(name) => dotted(&mut path, &cut_to(name, MAX_PATH)),
+                Segment::Field(name) => push_path_segment(&mut path, name),
+                Segment::Key(name) => push_path_segment(&mut path, &cut_to(name, MAX_PATH)),
             }
         }
         self.path.pop();
@@ -392,7 +392,7 @@ impl<'a> Reader<'a> {
         let mut path = String::new();
         for segment in &self.path {
             if let Segment::Field(name) = segment {
-                dotted(&mut path, name);
+                push_path_segment(&mut path, name);
             }
         }
         TypeError::Mismatch { value, strukt: self.strukt, path, go: ty.go_name(), kind: go_kind(ty) }
@@ -413,7 +413,7 @@ fn go_kind(ty: &Type) -> &'static str {
     }
 }
 
-fn dotted(path: &mut String, name: &str) {
+fn push_path_segment(path: &mut String, name: &str) {
     if !path.is_empty() {
         path.push('.');
     }
@@ -421,15 +421,15 @@ fn dotted(path: &mut String, name: &str) {
 }
 
 /// Inserts a decoded field into the map of its struct, or omits it if Go would omit it when serializing.
-fn put(map: &mut Map<String, Value>, field: &Field, value: Option<Value>, again: bool) {
+fn insert_field(map: &mut Map<String, Value>, field: &Field, value: Option<Value>, is_duplicate: bool) {
     let Some(mut value) = value else {
         // Null leaves a scalar or a struct unchanged, and clears a pointer, slice or map.
-        if again && (field.pointer || !matches!(field.ty, Type::Scalar(..) | Type::Struct(_))) {
+        if is_duplicate && (field.pointer || !matches!(field.ty, Type::Scalar(..) | Type::Struct(_))) {
             map.remove(field.name);
         }
         return;
     };
-    if again
+    if is_duplicate
         && let (Some(Value::Object(old)), Value::Object(new)) = (map.get_mut(field.name), &mut value)
         && matches!(field.ty, Type::Struct(_) | Type::Map(_))
     {
@@ -491,7 +491,7 @@ pub fn base64_fault(error: &base64::DecodeError, text: &str) -> String {
     format!("illegal base64 data at input byte {at}")
 }
 
-fn bytes(text: &str) -> Result<String, TypeError> {
+fn canonical_base64(text: &str) -> Result<String, TypeError> {
     use base64::engine::general_purpose::STANDARD;
     // Go's decoder ignores line breaks.
     let clean: String = text.chars().filter(|c| !matches!(c, '\n' | '\r')).collect();

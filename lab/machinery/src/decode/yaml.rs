@@ -33,7 +33,7 @@ pub fn to_json(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), String> {
         }
         other => other,
     };
-    let mut value = value.map_err(|error| words(&error))?;
+    let mut value = value.map_err(|error| describe_error(&error))?;
     // Go writes a number without a fraction as an integer.
     super::integral(&mut value);
     let json = serde_json::to_vec(&value).map_err(|e| e.to_string())?;
@@ -52,9 +52,9 @@ pub(crate) fn warning(finding: String) -> String {
 }
 
 /// Describes a parse error. Errors about limits and aliases use Go's messages. Other errors use the parser's message, with line and column.
-fn words(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     match error.without_snippet() {
-        Error::AliasError { error, .. } => words(error),
+        Error::AliasError { error, .. } => describe_error(error),
         Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => {
             format!("yaml: exceeded max depth of {MAX_DEPTH}")
         }
@@ -86,21 +86,21 @@ fn first_document(text: &str) -> &str {
     let is_marker = |line: &str, marker: &str| {
         line.strip_prefix(marker).is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '\t']))
     };
-    let (mut at, mut begun, mut marked) = (0, false, false);
+    let (mut at, mut has_content, mut has_start_marker) = (0, false, false);
     for line in text.split_inclusive('\n') {
         let bare = line.trim_end_matches(['\n', '\r']);
-        if is_marker(bare, "...") && begun {
+        if is_marker(bare, "...") && has_content {
             return &text[..at];
         }
         if is_marker(bare, "---") {
-            if begun || marked {
+            if has_content || has_start_marker {
                 return &text[..at];
             }
-            marked = true;
-            begun = bare.len() > 4 && !bare[4..].trim_start().starts_with('#');
-        } else if !begun {
+            has_start_marker = true;
+            has_content = bare.len() > 4 && !bare[4..].trim_start().starts_with('#');
+        } else if !has_content {
             let content = bare.trim_start();
-            begun = !(content.is_empty() || content.starts_with('#') || bare.starts_with('%'));
+            has_content = !(content.is_empty() || content.starts_with('#') || bare.starts_with('%'));
         }
         at += line.len();
     }
@@ -198,8 +198,8 @@ mod tests {
     #[case("a: *b", "yaml: ")]
     #[case("b: 1\na: &a [*a]", "yaml: line 2: an anchor's value contains itself")]
     #[case("a: .nan", "yaml: line 1: json: unsupported value: .nan")]
-    fn invalid_yaml_is_rejected(#[case] yaml: &str, #[case] words: &str) {
+    fn invalid_yaml_is_rejected(#[case] yaml: &str, #[case] expected_prefix: &str) {
         let found = to_json(yaml.as_bytes()).unwrap_err();
-        assert!(found.starts_with(words), "{found}");
+        assert!(found.starts_with(expected_prefix), "{found}");
     }
 }

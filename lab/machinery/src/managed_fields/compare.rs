@@ -79,10 +79,10 @@ pub(crate) fn compare(
             continue;
         }
         if field.name == "metadata" {
-            metadata(field, old.get("metadata"), new.get("metadata"), &mut changes);
+            compare_metadata(field, old.get("metadata"), new.get("metadata"), &mut changes);
         } else {
             let pair = (old.get(field.name), new.get(field.name));
-            member(&field.ty, pair, Element::Field(field.name), &mut changes);
+            compare_member(&field.ty, pair, Element::Field(field.name), &mut changes);
         }
     }
     for path in resets.iter().filter(|path| path.len() > 1) {
@@ -92,12 +92,12 @@ pub(crate) fn compare(
     changes
 }
 
-fn metadata(field: &Field, old: Option<&Value>, new: Option<&Value>, changes: &mut Changes) {
+fn compare_metadata(field: &Field, old: Option<&Value>, new: Option<&Value>, changes: &mut Changes) {
     let Some(strukt) = field.ty.as_struct() else { return };
     let mut inner = Changes::default();
     for field in strukt.fields.iter().filter(|f| !is_unowned(f.name)) {
         let pair = (old.and_then(|o| o.get(field.name)), new.and_then(|n| n.get(field.name)));
-        member(&field.ty, pair, Element::Field(field.name), &mut inner);
+        compare_member(&field.ty, pair, Element::Field(field.name), &mut inner);
     }
     Node { member: false, children: inner.changed }.put(&mut changes.changed, "f:metadata");
     Node { member: false, children: inner.removed }.put(&mut changes.removed, "f:metadata");
@@ -124,7 +124,7 @@ impl Element<'_> {
 type Pair<'a> = (Option<&'a Value>, Option<&'a Value>);
 
 /// Compares one member of a struct, map or list, and records the difference under its path element.
-fn member(ty: &Type, pair: Pair<'_>, element: Element<'_>, out: &mut Changes) {
+fn compare_member(ty: &Type, pair: Pair<'_>, element: Element<'_>, out: &mut Changes) {
     if let (None, None) = pair {
         return;
     }
@@ -133,7 +133,7 @@ fn member(ty: &Type, pair: Pair<'_>, element: Element<'_>, out: &mut Changes) {
     {
         return;
     }
-    let (changed, removed) = walk(ty, pair);
+    let (changed, removed) = compare_values(ty, pair);
     if !changed.is_empty() {
         changed.put(&mut out.changed, element.text());
     }
@@ -142,7 +142,7 @@ fn member(ty: &Type, pair: Pair<'_>, element: Element<'_>, out: &mut Changes) {
     }
 }
 
-fn leaf(pair: Pair<'_>) -> (Node, Node) {
+fn leaf_change(pair: Pair<'_>) -> (Node, Node) {
     match pair {
         (Some(_), None) => (Node::default(), Node::leaf()),
         // The value was added or modified, because this function is never called with equal values.
@@ -150,38 +150,38 @@ fn leaf(pair: Pair<'_>) -> (Node, Node) {
     }
 }
 
-fn walk(ty: &Type, pair: Pair<'_>) -> (Node, Node) {
+fn compare_values(ty: &Type, pair: Pair<'_>) -> (Node, Node) {
     let mut inner = Changes::default();
     match ty {
-        Type::Scalar(..) => return leaf(pair),
+        Type::Scalar(..) => return leaf_change(pair),
         Type::Struct(_) => {
-            let Some(strukt) = ty.as_struct() else { return leaf(pair) };
+            let Some(strukt) = ty.as_struct() else { return leaf_change(pair) };
             let (old, new) = maps(pair);
-            if strukt.atomic || (is_void(old) && is_void(new)) {
-                return leaf(pair);
+            if strukt.atomic || (is_missing_or_empty(old) && is_missing_or_empty(new)) {
+                return leaf_change(pair);
             }
-            fields(strukt, old, new, &mut inner);
+            compare_fields(strukt, old, new, &mut inner);
         }
         Type::Map(map) => {
             let (old, new) = maps(pair);
-            if map.atomic || (is_void(old) && is_void(new)) {
-                return leaf(pair);
+            if map.atomic || (is_missing_or_empty(old) && is_missing_or_empty(new)) {
+                return leaf_change(pair);
             }
             let empty = Map::new();
             let (old, new) = (old.unwrap_or(&empty), new.unwrap_or(&empty));
             for (key, value) in new {
-                member(&map.value, (old.get(key), Some(value)), Element::Field(key), &mut inner);
+                compare_member(&map.value, (old.get(key), Some(value)), Element::Field(key), &mut inner);
             }
             for (key, value) in old.iter().filter(|(key, _)| !new.contains_key(*key)) {
-                member(&map.value, (Some(value), None), Element::Field(key), &mut inner);
+                compare_member(&map.value, (Some(value), None), Element::Field(key), &mut inner);
             }
         }
         Type::List(list) => {
             let (old, new) = (items(pair.0), items(pair.1));
             if list.kind == ListKind::Atomic || (old.is_empty() && new.is_empty()) {
-                return leaf(pair);
+                return leaf_change(pair);
             }
-            lists(list, old, new, &mut inner);
+            compare_lists(list, old, new, &mut inner);
         }
     }
     (
@@ -196,7 +196,7 @@ fn maps(pair: Pair<'_>) -> (Members<'_>, Members<'_>) {
     (pair.0.and_then(Value::as_object), pair.1.and_then(Value::as_object))
 }
 
-fn is_void(map: Option<&Map<String, Value>>) -> bool {
+fn is_missing_or_empty(map: Option<&Map<String, Value>>) -> bool {
     map.is_none_or(Map::is_empty)
 }
 
@@ -204,7 +204,7 @@ fn items(value: Option<&Value>) -> &[Value] {
     value.and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-fn fields(
+fn compare_fields(
     strukt: &'static StructType,
     old: Option<&Map<String, Value>>,
     new: Option<&Map<String, Value>>,
@@ -215,24 +215,24 @@ fn fields(
         if let (None, None) = pair {
             continue;
         }
-        member(&field.ty, pair, Element::Field(field.name), out);
+        compare_member(&field.ty, pair, Element::Field(field.name), out);
     }
 }
 
-fn lists(list: &ListType, old: &[Value], new: &[Value], out: &mut Changes) {
+fn compare_lists(list: &ListType, old: &[Value], new: &[Value], out: &mut Changes) {
     let (old, new) = (Keyed::of(list, old), Keyed::of(list, new));
-    for (key, theirs) in &new.items {
-        match (old.get(key), theirs.as_slice()) {
-            ([], [one]) => member(&list.item, (None, Some(one)), Element::Item(key), out),
-            ([old], [new]) => member(&list.item, (Some(old), Some(new)), Element::Item(key), out),
+    for (key, new_items) in &new.items {
+        match (old.get(key), new_items.as_slice()) {
+            ([], [one]) => compare_member(&list.item, (None, Some(one)), Element::Item(key), out),
+            ([old], [new]) => compare_member(&list.item, (Some(old), Some(new)), Element::Item(key), out),
             // Items with the same key are compared as a group.
-            (ours, theirs) if ours != theirs => Node::leaf().put(&mut out.changed, key.as_str()),
+            (before, after) if before != after => Node::leaf().put(&mut out.changed, key.as_str()),
             _ => {}
         }
     }
-    for (key, ours) in old.items.iter().filter(|(key, _)| new.get(key).is_empty()) {
-        match ours.as_slice() {
-            [one] => member(&list.item, (Some(one), None), Element::Item(key), out),
+    for (key, old_items) in old.items.iter().filter(|(key, _)| new.get(key).is_empty()) {
+        match old_items.as_slice() {
+            [one] => compare_member(&list.item, (Some(one), None), Element::Item(key), out),
             _ => Node::leaf().put(&mut out.removed, key.as_str()),
         }
     }
@@ -248,7 +248,7 @@ pub(crate) struct Keyed<'a> {
 }
 
 impl<'a> Keyed<'a> {
-    const SHORT: usize = 16;
+    const MAX_LINEAR_SEARCH: usize = 16;
 
     /// Groups the items of a list.
     pub(crate) fn of(list: &ListType, items: &'a [Value]) -> Self {
@@ -260,7 +260,7 @@ impl<'a> Keyed<'a> {
                 same.push(item);
                 continue;
             }
-            if items.len() > Self::SHORT {
+            if items.len() > Self::MAX_LINEAR_SEARCH {
                 keyed.index.insert(key.clone(), keyed.items.len());
             }
             keyed.items.push((key, smallvec![item]));

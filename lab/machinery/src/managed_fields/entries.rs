@@ -9,7 +9,7 @@ use super::set::{self, FieldSet};
 /// The maximum number of entries with the `Update` operation that an object keeps.
 const MAX_UPDATERS: usize = 10;
 /// The manager into which the oldest `Update` entries are merged when there are too many.
-const ANCIENT: &str = "ancient-changes";
+const ANCIENT_CHANGES: &str = "ancient-changes";
 
 /// The type of write that created an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -181,32 +181,32 @@ pub(crate) fn cap(entries: &mut Vec<ManagedFieldsEntry>) {
             |at: &usize| entries.get(*at).map(|e| (e.time.clone(), e.manager.clone(), e.subresource.clone()));
         key(a).cmp(&key(b))
     });
-    let mut gone = vec![false; entries.len()];
-    let mut first_of: HashMap<String, usize> = HashMap::new();
+    let mut merged_away = vec![false; entries.len()];
+    let mut oldest_by_version: HashMap<String, usize> = HashMap::new();
     for at in order {
         if updaters <= MAX_UPDATERS {
             break;
         }
         let Some(entry) = entries.get(at).cloned() else { continue };
-        let Some(bucket) = first_of.get(&entry.api_version) else {
-            first_of.insert(entry.api_version, at);
+        let Some(bucket) = oldest_by_version.get(&entry.api_version) else {
+            oldest_by_version.insert(entry.api_version, at);
             continue;
         };
         // The oldest entry of an API version is the bucket that collects newer entries. It is renamed to `ancient-changes` only when
         // another entry is merged into it.
         if let Some(bucket) = entries.get_mut(*bucket) {
-            ANCIENT.clone_into(&mut bucket.manager);
+            ANCIENT_CHANGES.clone_into(&mut bucket.manager);
             bucket.subresource.clear();
             set::union(&mut bucket.fields, &entry.fields);
             bucket.time = entry.time;
         }
-        if let Some(gone) = gone.get_mut(at) {
-            *gone = true;
+        if let Some(merged_away) = merged_away.get_mut(at) {
+            *merged_away = true;
         }
         updaters -= 1;
     }
-    let mut gone = gone.into_iter();
-    entries.retain(|_| !gone.next().unwrap_or_default());
+    let mut merged_away = merged_away.into_iter();
+    entries.retain(|_| !merged_away.next().unwrap_or_default());
 }
 
 #[cfg(test)]
@@ -231,7 +231,7 @@ mod tests {
         let mut entries: Vec<ManagedFieldsEntry> = (0..11).map(|n| entry(&format!("m{n:02}"), n)).collect();
         cap(&mut entries);
         assert_eq!(entries.len(), 10);
-        let ancient = entries.iter().find(|e| e.manager == ANCIENT).unwrap();
+        let ancient = entries.iter().find(|e| e.manager == ANCIENT_CHANGES).unwrap();
         assert_eq!(ancient.time.as_deref(), Some("2026-01-01T00:00:01Z"));
         assert_eq!(
             Value::Object(ancient.fields.clone()),
@@ -241,7 +241,7 @@ mod tests {
         entries.push(entry("m11", 11));
         cap(&mut entries);
         assert_eq!(entries.len(), 10);
-        assert_eq!(entries.iter().filter(|e| e.manager == ANCIENT).count(), 1);
+        assert_eq!(entries.iter().filter(|e| e.manager == ANCIENT_CHANGES).count(), 1);
     }
 
     #[test]

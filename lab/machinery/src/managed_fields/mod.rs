@@ -16,7 +16,7 @@ pub(crate) mod set;
 use entries::{ManagedFieldsEntry, Operation};
 
 /// At most this many bytes of a User-Agent become the name of a manager.
-const MAX_MANAGER: usize = 128;
+const MAX_MANAGER_BYTES: usize = 128;
 
 /// The manager, subresource and time of a write.
 #[derive(Clone, Copy, Debug)]
@@ -45,13 +45,13 @@ pub fn track_update(
     let reset = ctx.subresource.is_none() && sent.as_ref().is_some_and(entries::is_reset);
     let sent = sent.filter(|_| ctx.subresource.is_none() && !reset);
     // Most clients either send back the stored entries or omit `managedFields`.
-    let as_stored = !reset && (sent.is_none() || sent.as_ref() == stored);
-    if as_stored && old.is_some() && stored.is_none() {
+    let entries_unchanged = !reset && (sent.is_none() || sent.as_ref() == stored);
+    if entries_unchanged && old.is_some() && stored.is_none() {
         // The stored object has no `managedFields`, so its fields are not tracked until the next server-side apply.
         return;
     }
     let changes = compare::compare(kind, old.unwrap_or(kind.zero()), new, ctx.subresource);
-    if as_stored && changes.is_empty() {
+    if entries_unchanged && changes.is_empty() {
         if let (Some(managed), Some(metadata)) =
             (sent.or_else(|| stored.cloned()), new.get_mut("metadata").and_then(Value::as_object_mut))
         {
@@ -59,12 +59,14 @@ pub fn track_update(
         }
         return;
     }
-    let of_stored = || stored.cloned().map(entries::trusted).unwrap_or_default();
+    let stored_entries = || stored.cloned().map(entries::trusted).unwrap_or_default();
     let mut managed = match sent {
         _ if reset => Vec::new(),
-        Some(sent) if as_stored => entries::trusted(sent),
-        Some(sent) => entries::untrusted(sent).ok().filter(|sent| !sent.is_empty()).unwrap_or_else(of_stored),
-        None => of_stored(),
+        Some(sent) if entries_unchanged => entries::trusted(sent),
+        Some(sent) => {
+            entries::untrusted(sent).ok().filter(|sent| !sent.is_empty()).unwrap_or_else(stored_entries)
+        }
+        None => stored_entries(),
     };
     if managed.is_empty() && old.is_some() {
         return;
@@ -190,7 +192,7 @@ pub fn manager_name(field_manager: &str, user_agent: &str) -> String {
     }
     let mut name = String::new();
     for c in user_agent.split('/').next().unwrap_or_default().chars().filter(|c| !c.is_control()) {
-        if name.len() + c.len_utf8() > MAX_MANAGER {
+        if name.len() + c.len_utf8() > MAX_MANAGER_BYTES {
             break;
         }
         name.push(c);

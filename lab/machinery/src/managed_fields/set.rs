@@ -13,7 +13,7 @@ pub(crate) type FieldSet = Map<String, Value>;
 const SELF: &str = ".";
 /// The maximum length of a path element in a message. Longer elements are truncated, because the message for each descendant of an element
 /// repeats that element.
-const MAX_ELEMENT: usize = 512;
+const MAX_ELEMENT_BYTES: usize = 512;
 
 /// A path element and its children, used while a set is being built.
 #[derive(Debug, Default)]
@@ -94,38 +94,38 @@ fn union_value(ours: &mut Value, theirs: &Value) {
 
 /// Removes the members of `other` from `set`. Returns whether anything was removed.
 pub(crate) fn subtract(set: &mut FieldSet, other: &FieldSet) -> bool {
-    let mut taken = false;
-    let mut take = |ours: &mut Value, theirs: &Value| {
+    let mut removed_any = false;
+    let mut subtract_and_keep = |ours: &mut Value, theirs: &Value| {
         let (changed, empty) = subtract_value(ours, theirs);
-        taken |= changed;
+        removed_any |= changed;
         !empty
     };
     // Iterate over the smaller set, because an object may have many managers with few fields each.
     if set.len() < other.len() {
         set.retain(|element, ours| {
-            element == SELF || other.get(element).is_none_or(|theirs| take(ours, theirs))
+            element == SELF || other.get(element).is_none_or(|theirs| subtract_and_keep(ours, theirs))
         });
-        return taken;
+        return removed_any;
     }
     for (element, theirs) in other.iter().filter(|(element, _)| *element != SELF) {
         let Some(ours) = set.get_mut(element) else { continue };
-        if !take(ours, theirs) {
+        if !subtract_and_keep(ours, theirs) {
             set.remove(element);
         }
     }
-    taken
+    removed_any
 }
 
 /// Returns whether anything was removed, and whether the element is now empty.
 fn subtract_value(ours: &mut Value, theirs: &Value) -> (bool, bool) {
     let was_member = is_member(ours);
     let member = was_member && !is_member(theirs);
-    let mut taken = was_member != member;
+    let mut removed_any = was_member != member;
     let Value::Object(map) = ours else { return (true, true) };
     if let Value::Object(theirs) = theirs {
-        taken |= subtract(map, theirs);
+        removed_any |= subtract(map, theirs);
     }
-    if !taken {
+    if !removed_any {
         return (false, false);
     }
     map.remove(SELF);
@@ -158,9 +158,9 @@ pub(crate) fn remove_below(set: &mut FieldSet, path: &[&str]) {
 /// Returns the paths that are in both sets.
 pub(crate) fn intersection(a: &FieldSet, b: &FieldSet) -> FieldSet {
     let mut out = FieldSet::new();
-    let (few, many) = if a.len() <= b.len() { (a, b) } else { (b, a) };
-    for (element, ours) in few.iter().filter(|(element, _)| *element != SELF) {
-        if let Some(theirs) = many.get(element) {
+    let (smaller, larger) = if a.len() <= b.len() { (a, b) } else { (b, a) };
+    for (element, ours) in smaller.iter().filter(|(element, _)| *element != SELF) {
+        if let Some(theirs) = larger.get(element) {
             intersect_value(ours, theirs).put(&mut out, element.as_str());
         }
     }
@@ -249,8 +249,8 @@ pub(crate) fn path_text(path: &[&str]) -> String {
 /// Formats one element as upstream does.
 pub(crate) fn element_text(element: &str) -> String {
     let (kind, text) = element.split_once(':').unwrap_or(("f", element));
-    if text.len() > MAX_ELEMENT {
-        return format!("[{}]", cut_to(text, MAX_ELEMENT));
+    if text.len() > MAX_ELEMENT_BYTES {
+        return format!("[{}]", cut_to(text, MAX_ELEMENT_BYTES));
     }
     match kind {
         "f" => format!(".{text}"),
@@ -282,7 +282,7 @@ pub(super) mod tests {
         out
     }
 
-    fn of(value: &Value) -> FieldSet {
+    fn field_set(value: &Value) -> FieldSet {
         value.as_object().cloned().unwrap_or_default()
     }
 
@@ -314,9 +314,9 @@ pub(super) mod tests {
             let both = intersection(&a, &b);
             prop_assert_eq!(members(&both), &ma & &mb);
             let mut rest = a.clone();
-            let taken = subtract(&mut rest, &b);
+            let removed_any = subtract(&mut rest, &b);
             prop_assert_eq!(members(&rest), &ma - &mb);
-            prop_assert_eq!(taken, !both.is_empty());
+            prop_assert_eq!(removed_any, !both.is_empty());
             // Equal sets have the same representation, regardless of how they were built.
             union(&mut rest, &both);
             prop_assert_eq!(&rest, &a);
@@ -342,18 +342,18 @@ pub(super) mod tests {
     #[test]
     fn list_keys_are_canonicalized() {
         let set = parse(&json!({"k:{ \"b\": 2, \"a\": \"x\" }": {".": {}, "f:c": {}}})).unwrap();
-        assert_eq!(set, of(&json!({"k:{\"a\":\"x\",\"b\":2}": {".": {}, "f:c": {}}})));
+        assert_eq!(set, field_set(&json!({"k:{\"a\":\"x\",\"b\":2}": {".": {}, "f:c": {}}})));
         assert!(parse(&json!({"x": {}})).is_err());
         assert!(parse(&json!({"k:{": {}})).is_err());
     }
 
     #[test]
     fn a_path_is_removed_with_its_descendants() {
-        let mut set = of(
+        let mut set = field_set(
             &json!({"f:status": {"f:x": {}}, "f:metadata": {"f:labels": {".": {}, "f:a": {}}, "f:uid": {}}}),
         );
         remove_below(&mut set, &["f:status"]);
         remove_below(&mut set, &["f:metadata", "f:labels"]);
-        assert_eq!(set, of(&json!({"f:metadata": {"f:uid": {}}})));
+        assert_eq!(set, field_set(&json!({"f:metadata": {"f:uid": {}}})));
     }
 }

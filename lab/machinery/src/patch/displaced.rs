@@ -14,17 +14,17 @@ pub(super) fn take(kind: &KindSchema, live: &Value, patch: &Value, object: &mut 
     let Some(applied) = patch["spec"]["ports"].as_array().filter(|_| kind.kind == "Service") else {
         return Value::Null;
     };
-    let ours = live["spec"]["ports"].as_array().into_iter().flatten();
+    let live_ports = live["spec"]["ports"].as_array().into_iter().flatten();
     let names: HashSet<&str> = applied.iter().map(name).collect();
     let keys: HashSet<Key> = applied.iter().map(key).collect();
     let displaced: Vec<&Value> =
-        ours.filter(|port| names.contains(name(port)) && !keys.contains(&key(port))).collect();
+        live_ports.filter(|port| names.contains(name(port)) && !keys.contains(&key(port))).collect();
     if displaced.is_empty() {
         return Value::Null;
     }
     if let Some(ports) = object["spec"]["ports"].as_array_mut() {
-        let gone: HashSet<Key> = displaced.iter().map(|port| key(port)).collect();
-        ports.retain(|port| !gone.contains(&key(port)));
+        let displaced_keys: HashSet<Key> = displaced.iter().map(|port| key(port)).collect();
+        ports.retain(|port| !displaced_keys.contains(&key(port)));
     }
     json!({"spec": {"ports": displaced}})
 }

@@ -21,13 +21,13 @@ pub(super) fn apply(
     body: &[u8],
     validation: FieldValidation,
 ) -> Result<(Value, Vec<String>), Box<Status>> {
-    let checked = validation != FieldValidation::Ignore;
+    let validates_fields = validation != FieldValidation::Ignore;
     let unreadable = |e: &dyn std::fmt::Display| {
-        bad_request(if checked { format!("error decoding patch: {e}") } else { e.to_string() })
+        bad_request(if validates_fields { format!("error decoding patch: {e}") } else { e.to_string() })
     };
     let patch = decode::value(body).map_err(|e| unreadable(&e))?;
-    let mistyped = |value: &Value, one: bool| {
-        let go = match (checked, one) {
+    let type_error = |value: &Value, is_operation: bool| {
+        let go = match (validates_fields, is_operation) {
             (true, true) => "handlers.jsonPatchOp",
             (true, false) => "[]handlers.jsonPatchOp",
             (false, true) => "jsonpatch.Operation",
@@ -38,13 +38,13 @@ pub(super) fn apply(
     let operations = match patch {
         Value::Array(operations) => operations,
         Value::Null => Vec::new(),
-        other => return Err(mistyped(&other, false)),
+        other => return Err(type_error(&other, false)),
     };
     for operation in operations.iter().filter(|operation| !operation.is_null()) {
         if !operation.is_object() {
-            return Err(mistyped(operation, true));
+            return Err(type_error(operation, true));
         }
-        for member in ["op", "path", "from"].into_iter().filter(|_| checked) {
+        for member in ["op", "path", "from"].into_iter().filter(|_| validates_fields) {
             if let Some(value) = operation.get(member).filter(|value| !value.is_string() && !value.is_null())
             {
                 return Err(unreadable(&format_args!(
@@ -64,7 +64,7 @@ pub(super) fn apply(
             ),
         ));
     }
-    let findings = if checked { findings(&operations, body) } else { Vec::new() };
+    let findings = if validates_fields { findings(&operations, body) } else { Vec::new() };
     let mut patched = live.clone();
     operations::apply(&mut patched, &operations).map_err(|_| not_applicable())?;
     Ok((patched, findings))

@@ -18,9 +18,13 @@ pub(super) fn apply(
     body: &[u8],
     validation: FieldValidation,
 ) -> Result<(Value, Vec<String>), Box<Status>> {
-    let checked = validation != FieldValidation::Ignore;
+    let validates_fields = validation != FieldValidation::Ignore;
     let unreadable = |e: &dyn std::fmt::Display| {
-        bad_request(if checked { format!("error decoding patch: {e}") } else { INVALID_PATCH.to_owned() })
+        bad_request(if validates_fields {
+            format!("error decoding patch: {e}")
+        } else {
+            INVALID_PATCH.to_owned()
+        })
     };
     let patch = decode::value(body).map_err(|e| unreadable(&e))?;
     if patch.is_null() {
@@ -34,6 +38,6 @@ pub(super) fn apply(
     }
     let mut patched = live.clone();
     json_patch::merge(&mut patched, &patch);
-    let duplicates = if checked { typed::duplicates(body) } else { Vec::new() };
+    let duplicates = if validates_fields { typed::duplicates(body) } else { Vec::new() };
     Ok((patched, duplicates))
 }

@@ -46,20 +46,22 @@ pub fn patch(
 ) -> Result<Decoded, Box<Status>> {
     // `managedFields` can make up most of the object. If the patch does not mention that field, the patch is applied to a copy without the
     // field, and the live `managedFields` are put back afterwards.
-    let named = body.windows(MANAGED.len()).any(|window| window == MANAGED.as_bytes());
-    if named {
+    let mentions_managed_fields =
+        body.windows(MANAGED_FIELDS.len()).any(|window| window == MANAGED_FIELDS.as_bytes());
+    if mentions_managed_fields {
         return patch_whole(kind, live, form, body, validation);
     }
     let mut decoded = patch_whole(kind, &clone_unmanaged(live), form, body, validation)?;
-    if let (Some(managed), Some(metadata)) =
-        (live["metadata"].get(MANAGED), decoded.value.get_mut("metadata").and_then(Value::as_object_mut))
-    {
-        metadata.insert(MANAGED.to_owned(), managed.clone());
+    if let (Some(managed), Some(metadata)) = (
+        live["metadata"].get(MANAGED_FIELDS),
+        decoded.value.get_mut("metadata").and_then(Value::as_object_mut),
+    ) {
+        metadata.insert(MANAGED_FIELDS.to_owned(), managed.clone());
     }
     Ok(decoded)
 }
 
-const MANAGED: &str = "managedFields";
+const MANAGED_FIELDS: &str = "managedFields";
 
 fn patch_whole(
     kind: &'static KindSchema,
@@ -71,25 +73,25 @@ fn patch_whole(
     match form {
         PatchForm::Json => {
             let (patched, findings) = json::apply(live, body, validation)?;
-            same_type(kind, &patched)?;
-            outcome(kind, &patched, findings, validation, &ToString::to_string, ToString::to_string)
+            check_type_unchanged(kind, &patched)?;
+            decode_patched(kind, &patched, findings, validation, &ToString::to_string, ToString::to_string)
         }
         PatchForm::Merge => {
             let (patched, duplicates) = merge::apply(live, body, validation)?;
-            same_type(kind, &patched)?;
-            outcome(kind, &patched, duplicates, validation, &ToString::to_string, ToString::to_string)
+            check_type_unchanged(kind, &patched)?;
+            decode_patched(kind, &patched, duplicates, validation, &ToString::to_string, ToString::to_string)
         }
         PatchForm::Strategic => {
             let (patch, duplicates) = strategic::read(body, validation)?;
             let quoted = |_: &Value| go::text(&serde_json::from_slice(body).unwrap_or_default());
             let patched = strategic::apply(kind, live, patch)?;
-            outcome(kind, &patched, duplicates, validation, &quoted, typed::TypeError::of_map)
+            decode_patched(kind, &patched, duplicates, validation, &quoted, typed::TypeError::of_map)
         }
     }
 }
 
 /// Decodes the patched object. `quoted` formats the object for an error message, and `detail` formats a type error.
-fn outcome(
+fn decode_patched(
     kind: &'static KindSchema,
     patched: &Value,
     mut strict: Vec<String>,
@@ -114,7 +116,7 @@ fn outcome(
 
 /// Checks that the patch did not change `apiVersion` or `kind`. If the patch removes `kind`, the object keeps its original kind. Strategic
 /// merge patches are not checked, because upstream applies them to an object whose type is fixed.
-fn same_type(kind: &KindSchema, patched: &Value) -> Result<(), Box<Status>> {
+fn check_type_unchanged(kind: &KindSchema, patched: &Value) -> Result<(), Box<Status>> {
     let text = |field: &str| patched.get(field).and_then(Value::as_str).unwrap_or_default();
     let (api_version, sent) = (text("apiVersion"), text("kind"));
     let fault = if !sent.is_empty() && sent != kind.kind {
@@ -168,17 +170,17 @@ pub(crate) fn user_error(
     faults: Vec<PatchFieldError>,
 ) -> Box<Status> {
     let mut status = failure(422, "Invalid", message);
-    let filled = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let causes = faults.into_iter().map(|fault| StatusCause {
-        field: filled(&fault.field),
+        field: non_empty(&fault.field),
         message: Some(fault.detail),
         reason: Some(fault.reason.to_owned()),
     });
     status.details = Some(StatusDetails {
         causes: Some(causes.collect()),
-        group: filled(kind.group),
-        kind: filled(kind.kind),
-        name: filled(name),
+        group: non_empty(kind.group),
+        kind: non_empty(kind.kind),
+        name: non_empty(name),
         ..StatusDetails::default()
     });
     status

@@ -66,14 +66,14 @@ impl Patching<'_> {
 
     fn add(&mut self, path: &str, value: Value) -> Result<(), NotApplicable> {
         let path = pointer(self.document, path, 1)?;
-        self.fits(&path, &value)?;
-        self.shifts(&path)?;
+        self.check_depth(&path, &value)?;
+        self.count_shift_work(&path)?;
         self.apply_operation(PatchOperation::Add(AddOperation { path: parsed(path)?, value }))
     }
 
     fn remove(&mut self, path: &str) -> Result<(), NotApplicable> {
         let path = pointer(self.document, path, 0)?;
-        self.shifts(&path)?;
+        self.count_shift_work(&path)?;
         self.apply_operation(PatchOperation::Remove(RemoveOperation { path: parsed(path)? }))
     }
 
@@ -87,7 +87,7 @@ impl Patching<'_> {
             return Ok(());
         }
         let path = pointer(self.document, path, 0)?;
-        self.fits(&path, &value)?;
+        self.check_depth(&path, &value)?;
         let existed = read(self.document, &path)?.is_some();
         let path = parsed(path)?;
         self.apply_operation(if existed {
@@ -111,30 +111,32 @@ impl Patching<'_> {
     }
 
     /// Checks that putting `value` at `path` does not make the document too deep.
-    fn fits(&mut self, path: &str, value: &Value) -> Result<(), NotApplicable> {
-        let above = path.matches('/').count();
-        let (values, depth) = extent(value);
-        self.spend(values)?;
-        if above + depth > MAX_DEPTH { Err(NotApplicable) } else { Ok(()) }
+    fn check_depth(&mut self, path: &str, value: &Value) -> Result<(), NotApplicable> {
+        let path_depth = path.matches('/').count();
+        let (values, depth) = size_and_depth(value);
+        self.add_work(values)?;
+        if path_depth + depth > MAX_DEPTH { Err(NotApplicable) } else { Ok(()) }
     }
 
     /// Counts the cost of inserting or removing a list item, which shifts the items after it.
-    fn shifts(&mut self, path: &str) -> Result<(), NotApplicable> {
+    fn count_shift_work(&mut self, path: &str) -> Result<(), NotApplicable> {
         let (parent, _) = path.rsplit_once('/').unwrap_or_default();
         let list = self.document.pointer(parent).and_then(Value::as_array);
-        self.spend(list.map_or(1, Vec::len))
+        self.add_work(list.map_or(1, Vec::len))
     }
 
-    fn spend(&mut self, values: usize) -> Result<(), NotApplicable> {
+    fn add_work(&mut self, values: usize) -> Result<(), NotApplicable> {
         self.work = self.work.saturating_add(values);
         if self.work > MAX_WORK { Err(NotApplicable) } else { Ok(()) }
     }
 }
 
 /// Returns the total number of values in `value`, and its depth.
-fn extent(value: &Value) -> (usize, usize) {
+fn size_and_depth(value: &Value) -> (usize, usize) {
     let below = |inner: &mut dyn Iterator<Item = &Value>| {
-        inner.map(extent).fold((1, 1), |(values, depth), (more, deep)| (values + more, depth.max(deep + 1)))
+        inner
+            .map(size_and_depth)
+            .fold((1, 1), |(values, depth), (more, deep)| (values + more, depth.max(deep + 1)))
     };
     match value {
         Value::Array(items) => below(&mut items.iter()),
@@ -178,22 +180,22 @@ fn read<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>, Not
     }
 }
 
-/// Converts a path to a strict JSON pointer. If the last segment is a list index, a negative index is resolved as if the list had `room`
+/// Converts a path to a strict JSON pointer. If the last segment is a list index, a negative index is resolved as if the list had `extra`
 /// more items. `add` passes 1, so that the index -1 appends.
-fn pointer(document: &Value, path: &str, room: usize) -> Result<String, NotApplicable> {
+fn pointer(document: &Value, path: &str, extra: usize) -> Result<String, NotApplicable> {
     let (_, path) = path.split_once('/').ok_or(NotApplicable)?;
     let mut out = String::with_capacity(path.len() + 1);
     let mut parts = path.split('/').peekable();
-    let mut here = Some(document);
+    let mut current = Some(document);
     while let Some(part) = parts.next() {
-        let room = if parts.peek().is_none() { room } else { 0 };
+        let extra = if parts.peek().is_none() { extra } else { 0 };
         let start = out.len();
         out.push('/');
-        match (here, part.parse::<i64>()) {
-            (Some(Value::Array(list)), Ok(number)) => out += &index(number, list.len() + room)?.to_string(),
+        match (current, part.parse::<i64>()) {
+            (Some(Value::Array(list)), Ok(number)) => out += &index(number, list.len() + extra)?.to_string(),
             _ => out += part,
         }
-        here = here.and_then(|value| value.pointer(&out[start..]));
+        current = current.and_then(|value| value.pointer(&out[start..]));
     }
     Ok(out)
 }
@@ -315,11 +317,11 @@ mod tests {
         json!({"op": "add", "path": format!("/n{at}"), "value": {}}),
         json!({"op": "move", "from": if at == 0 { "/a".to_owned() } else { format!("/n{}", at - 1) }, "path": format!("/n{at}/x")}),
     ])]
-    fn operations_cannot_exceed_the_depth_limit(#[case] of: fn(usize) -> Vec<Value>) {
+    fn operations_cannot_exceed_the_depth_limit(#[case] operations_at: fn(usize) -> Vec<Value>) {
         let mut document = json!({"a": {}});
-        let operations: Vec<Value> = (0..4000).flat_map(of).collect();
+        let operations: Vec<Value> = (0..4000).flat_map(operations_at).collect();
         assert!(apply(&mut document, &operations).is_err());
-        assert!(extent(&document).1 <= MAX_DEPTH + 1);
+        assert!(size_and_depth(&document).1 <= MAX_DEPTH + 1);
     }
 
     #[test]

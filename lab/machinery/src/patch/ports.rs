@@ -26,22 +26,26 @@ const NUMBER: &str = "port";
 const MAX_PER_NUMBER: usize = 16;
 
 /// Rebuilds the entries of a `kubectl apply` patch for ports that share a number, so that they match the applied configuration.
-pub(super) fn complete(kind: &KindSchema, live: &Map<String, Value>, patch: &mut Map<String, Value>) {
+pub(super) fn rebuild_shared_ports(
+    kind: &KindSchema,
+    live: &Map<String, Value>,
+    patch: &mut Map<String, Value>,
+) {
     if kind.kind != "Service" {
         return;
     }
     let Some(wanted) = applied_ports(patch) else { return };
     let Value::Object(spec) = patch.entry("spec").or_insert_with(|| json!({})) else { return };
-    let theirs = match spec.get(PORTS) {
+    let patch_entries = match spec.get(PORTS) {
         None => Vec::new(),
-        Some(Value::Array(theirs)) => theirs.clone(),
+        Some(Value::Array(patch_entries)) => patch_entries.clone(),
         Some(_) => return,
     };
     let before = applied_ports(live).unwrap_or_default();
-    let ours = live.get("spec").and_then(|spec| spec[PORTS].as_array()).cloned().unwrap_or_default();
-    let apply = Apply { wanted, before, ours, theirs };
+    let live_ports = live.get("spec").and_then(|spec| spec[PORTS].as_array()).cloned().unwrap_or_default();
+    let apply = Apply { wanted, before, live_ports, patch_entries };
     let shared = apply.shared();
-    if shared.is_empty() || !apply.is_plain() {
+    if shared.is_empty() || !apply.can_rebuild() {
         return;
     }
     // Validation rejects a configuration in which too many ports share a number, so the patch can stay as it is.
@@ -57,22 +61,22 @@ struct Apply {
     /// The ports of the previously applied configuration.
     before: Vec<Value>,
     /// The ports of the live object.
-    ours: Vec<Value>,
+    live_ports: Vec<Value>,
     /// The entries of the patch.
-    theirs: Vec<Value>,
+    patch_entries: Vec<Value>,
 }
 
 impl Apply {
     /// Returns whether the lists contain only entries that have a port number, and no directive that replaces the list.
-    fn is_plain(&self) -> bool {
-        let mut all = self.wanted.iter().chain(&self.before).chain(&self.theirs);
+    fn can_rebuild(&self) -> bool {
+        let mut all = self.wanted.iter().chain(&self.before).chain(&self.patch_entries);
         all.all(|item| item.get(NUMBER).is_some() && !is_replace(item))
     }
 
     /// Returns the numbers that several ports share in any of the four lists.
     fn shared(&self) -> BTreeSet<String> {
         let mut shared = BTreeSet::new();
-        for ports in [&self.wanted, &self.before, &self.ours, &self.theirs] {
+        for ports in [&self.wanted, &self.before, &self.live_ports, &self.patch_entries] {
             let mut seen = BTreeSet::new();
             let numbers = ports.iter().filter(|port| !is_delete(port)).map(|port| port[NUMBER].to_string());
             shared.extend(numbers.filter(|number| !seen.insert(number.clone())));
@@ -100,23 +104,23 @@ impl Apply {
         let (wanted, before) = (ByNumber::of(&self.wanted)?, ByNumber::of(&self.before)?);
         let mut changes: HashMap<String, usize> = HashMap::new();
         for (at, item) in
-            self.theirs.iter().enumerate().filter(|(_, item)| !is_shared(item) && !is_delete(item))
+            self.patch_entries.iter().enumerate().filter(|(_, item)| !is_shared(item) && !is_delete(item))
         {
             changes.insert(item[NUMBER].to_string(), at);
         }
-        let mut placed = vec![false; self.theirs.len()];
+        let mut placed = vec![false; self.patch_entries.len()];
         let mut entries = Vec::new();
         for port in &self.wanted {
             if is_shared(port) {
-                entries.push(change(port, before.of_number(port)));
+                entries.push(entry_for_port(port, before.of_number(port)));
             } else if let Some(at) = changes.remove(&port[NUMBER].to_string()) {
                 placed[at] = true;
-                entries.push(self.theirs[at].clone());
+                entries.push(self.patch_entries[at].clone());
             }
         }
-        let rest = self.theirs.iter().zip(placed).filter(|(item, placed)| !placed && !is_shared(item));
+        let rest = self.patch_entries.iter().zip(placed).filter(|(item, placed)| !placed && !is_shared(item));
         entries.extend(rest.map(|(item, _)| item.clone()));
-        let deletes = self.theirs.iter().filter(|item| is_delete(item));
+        let deletes = self.patch_entries.iter().filter(|item| is_delete(item));
         let deleted: BTreeSet<String> = deletes.map(|item| item[NUMBER].to_string()).collect();
         // A live port is deleted if it was applied before and is no longer desired. Ports that other clients added stay.
         let is_removed = |port: &&Value| {
@@ -125,7 +129,7 @@ impl Apply {
         };
         let delete =
             |port: &Value| json!({DIRECTIVE: "delete", NUMBER: port[NUMBER], PROTOCOL: protocol(port)});
-        entries.extend(self.ours.iter().filter(is_removed).map(delete));
+        entries.extend(self.live_ports.iter().filter(is_removed).map(delete));
         Some(entries)
     }
 }
@@ -167,7 +171,7 @@ fn applied_ports(object: &Map<String, Value>) -> Option<Vec<Value>> {
 }
 
 /// Returns the patch entry that turns a port into `wanted`. It clears previously applied fields that are no longer desired.
-fn change(wanted: &Value, before: &[&Value]) -> Value {
+fn entry_for_port(wanted: &Value, before: &[&Value]) -> Value {
     let mut entry = Map::new();
     for port in before.iter().filter(|port| is_same(port, wanted)) {
         entry.extend(port.as_object().into_iter().flatten().map(|(field, _)| (field.clone(), Value::Null)));
@@ -191,12 +195,12 @@ fn identity(number: &Value, protocol: &str) -> String {
 
 /// The entries for one port number in the live list, the patch and the patch's order list (`$setElementOrder/ports`).
 #[derive(Debug, Default)]
-struct Number<'a> {
-    ours: Vec<&'a Value>,
+struct NumberEntries<'a> {
+    live_ports: Vec<&'a Value>,
     /// The patch entries that change or add a port.
     entries: Vec<&'a Value>,
     /// How often the number appears in the order list, or `None` if there is no order list.
-    ordered: Option<usize>,
+    order_count: Option<usize>,
     /// Whether the order list also specifies protocols. If a client computed the patch with the number as the merge key, its order list has
     /// no protocols.
     order_has_protocols: bool,
@@ -208,129 +212,135 @@ struct Number<'a> {
 /// Fails if an entry has no number, if too many entries share a number, or if a change could refer to several ports of a Service.
 pub(super) fn resolve(
     key: &str,
-    ours: &[Value],
-    theirs: &[Value],
+    live_ports: &[Value],
+    patch_entries: &[Value],
     order: Option<&[Value]>,
 ) -> Result<Identities, PatchError> {
     let number_of = |item: &'_ Value| item.get(key).cloned().ok_or_else(|| no_key(item, key));
-    let mut numbers: BTreeMap<String, Number<'_>> = BTreeMap::new();
-    let of = |numbers: &mut BTreeMap<String, Number<'_>>, number: &Value| {
+    let mut numbers: BTreeMap<String, NumberEntries<'_>> = BTreeMap::new();
+    let register_number = |numbers: &mut BTreeMap<String, NumberEntries<'_>>, number: &Value| {
         let entry = numbers.entry(number.to_string()).or_default();
-        entry.ordered = entry.ordered.or(order.map(|_| 0));
+        entry.order_count = entry.order_count.or(order.map(|_| 0));
     };
-    for item in ours.iter().filter(|item| item.get(key).is_some()) {
-        of(&mut numbers, &item[key]);
-        numbers.entry(item[key].to_string()).or_default().ours.push(item);
+    for item in live_ports.iter().filter(|item| item.get(key).is_some()) {
+        register_number(&mut numbers, &item[key]);
+        numbers.entry(item[key].to_string()).or_default().live_ports.push(item);
     }
-    for item in theirs.iter().filter(|item| !is_replace(item)) {
+    for item in patch_entries.iter().filter(|item| !is_replace(item)) {
         let number = number_of(item)?;
-        of(&mut numbers, &number);
+        register_number(&mut numbers, &number);
         if !is_delete(item) {
             numbers.entry(number.to_string()).or_default().entries.push(item);
         }
     }
     for item in order.unwrap_or_default() {
         let number = number_of(item)?;
-        of(&mut numbers, &number);
+        register_number(&mut numbers, &number);
         let entry = numbers.entry(number.to_string()).or_default();
-        entry.ordered = entry.ordered.map(|n| n + 1);
+        entry.order_count = entry.order_count.map(|n| n + 1);
         entry.order_has_protocols |= item.get(PROTOCOL).is_some();
     }
-    let crowd = |about: &Number<'_>| {
-        about.ours.len().max(about.entries.len()).max(about.ordered.unwrap_or_default()) > MAX_PER_NUMBER
+    let has_too_many = |same_number: &NumberEntries<'_>| {
+        same_number
+            .live_ports
+            .len()
+            .max(same_number.entries.len())
+            .max(same_number.order_count.unwrap_or_default())
+            > MAX_PER_NUMBER
     };
-    if let Some((number, _)) = numbers.iter().find(|(_, about)| crowd(about)) {
+    if let Some((number, _)) = numbers.iter().find(|(_, same_number)| has_too_many(same_number)) {
         return Err(PatchError::Ambiguous(format!(
             "there are more than {MAX_PER_NUMBER} entries of port {}",
             cut(number)
         )));
     }
-    let about = |number: &Value| numbers.get(&number.to_string());
+    let entries_for = |number: &Value| numbers.get(&number.to_string());
     let mut out = Identities {
-        ours: ours
+        live: live_ports
             .iter()
             .map(|item| item.get(key).map(|number| identity(number, protocol(item))).unwrap_or_default())
             .collect(),
         ..Identities::default()
     };
     let mut added: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for item in theirs {
+    for item in patch_entries {
         if is_replace(item) {
-            out.theirs.push(Vec::new());
+            out.patch.push(Vec::new());
             continue;
         }
         let number = number_of(item)?;
-        let Some(about) = about(&number) else { continue };
+        let Some(same_number) = entries_for(&number) else { continue };
         if is_delete(item) {
-            out.theirs.push(about.deleted(&number, item));
+            out.patch.push(same_number.deleted_identities(&number, item));
             continue;
         }
         let added = added.entry(number.to_string()).or_default();
-        let mut id = match about.candidate_ports(key, item).as_slice() {
-            [] => about.changed(&number, item, added.len()),
+        let mut id = match same_number.candidate_ports(key, item).as_slice() {
+            [] => same_number.changed_identity(&number, item, added.len()),
             [id] => id.clone(),
             several if key == NUMBER => return Err(ambiguous(&number, several)),
-            _ => about.changed(&number, item, added.len()),
+            _ => same_number.changed_identity(&number, item, added.len()),
         };
         // A duplicate port stays a separate entry, so that validation rejects it. Merging the duplicates would silently lose one of them.
-        let twice = added.contains(&id) || about.adds() && out.ours.contains(&id);
-        if about.adds_second_protocol() {
-            id = about.turned(&number, added.len());
-        } else if key == NUMBER && twice {
+        let is_duplicate = added.contains(&id) || same_number.only_adds_ports() && out.live.contains(&id);
+        if same_number.adds_second_protocol() {
+            id = same_number.second_protocol_identity(&number, added.len());
+        } else if key == NUMBER && is_duplicate {
             id = format!("{id} {}", added.len());
         }
         added.push(id.clone());
-        out.theirs.push(vec![id]);
+        out.patch.push(vec![id]);
     }
     out.order = order_of(key, order.unwrap_or_default(), &numbers, &added);
     Ok(out)
 }
 
-impl Number<'_> {
+impl NumberEntries<'_> {
     /// Returns whether the number alone identifies the entry.
     fn is_unique_number(&self, entry: &Value) -> bool {
-        let single = self.ours.len() <= 1 && self.entries.len() <= 1 && self.ordered.is_none_or(|n| n <= 1);
+        let single =
+            self.live_ports.len() <= 1 && self.entries.len() <= 1 && self.order_count.is_none_or(|n| n <= 1);
         // Without an order list, an entry with an existing number but a different name and protocol is a second port.
-        let second = self.ordered.is_none()
-            && self.ours.first().is_some_and(|ours| {
-                protocol(ours) != protocol(entry)
+        let second = self.order_count.is_none()
+            && self.live_ports.first().is_some_and(|live| {
+                protocol(live) != protocol(entry)
                     && entry.get(PROTOCOL).is_some()
-                    && entry.get("name").is_some_and(|name| ours.get("name") != Some(name))
+                    && entry.get("name").is_some_and(|name| live.get("name") != Some(name))
             });
         single && !second
     }
 
     /// Returns how often the number appears in the order list, if a client computed that list with the number as the merge key. Returns
     /// `None` if there is no order list, or if it specifies protocols.
-    fn computed(&self) -> Option<usize> {
-        self.ordered.filter(|_| !self.order_has_protocols)
+    fn computed_order_count(&self) -> Option<usize> {
+        self.order_count.filter(|_| !self.order_has_protocols)
     }
 
     /// Returns whether the user added a second protocol after the existing port. A client sends this change as two entries: the first turns
     /// the live port into the new port, and the second adds a copy of the live port.
     fn adds_second_protocol(&self) -> bool {
-        match (self.ours.as_slice(), self.entries.as_slice(), self.computed()) {
-            ([ours], [turned, like], Some(2)) => {
-                turned.get(PROTOCOL).is_some()
-                    && protocol(turned) != protocol(ours)
-                    && protocol(like) == protocol(ours)
+        match (self.live_ports.as_slice(), self.entries.as_slice(), self.computed_order_count()) {
+            ([live], [new_port, live_copy], Some(2)) => {
+                new_port.get(PROTOCOL).is_some()
+                    && protocol(new_port) != protocol(live)
+                    && protocol(live_copy) == protocol(live)
             }
             _ => false,
         }
     }
 
-    fn turned(&self, number: &Value, place: usize) -> String {
-        let ours = self.ours.first().map(|ours| identity(number, protocol(ours))).unwrap_or_default();
-        if place == 0 { ours } else { format!("{ours} like") }
+    fn second_protocol_identity(&self, number: &Value, position: usize) -> String {
+        let live = self.live_ports.first().map(|live| identity(number, protocol(live))).unwrap_or_default();
+        if position == 0 { live } else { format!("{live} like") }
     }
 
     /// Returns whether every patch entry adds a port. That is the case if the order list has one item for each live port and one for each
     /// patch entry.
-    fn adds(&self) -> bool {
-        self.computed() == Some(self.ours.len() + self.entries.len())
+    fn only_adds_ports(&self) -> bool {
+        self.computed_order_count() == Some(self.live_ports.len() + self.entries.len())
     }
 
-    fn nameless(&self) -> bool {
+    fn entries_omit_protocol(&self) -> bool {
         self.entries.iter().all(|entry| entry.get(PROTOCOL).is_none())
     }
 
@@ -339,48 +349,58 @@ impl Number<'_> {
     /// A client such as `kubectl edit` computes the entry as the difference between the old and the new port. A port that already has one
     /// of the entry's values is therefore not a candidate.
     fn candidate_ports(&self, key: &str, entry: &Value) -> Vec<String> {
-        let changes = self.computed() == Some(self.ours.len()) && self.entries.len() < self.ours.len();
-        if !changes || !self.nameless() {
+        let changes = self.computed_order_count() == Some(self.live_ports.len())
+            && self.entries.len() < self.live_ports.len();
+        if !changes || !self.entries_omit_protocol() {
             return Vec::new();
         }
-        let fits = |ours: &&&Value| {
+        let could_be_changed = |live: &&&Value| {
             let mut fields = entry.as_object().into_iter().flatten().filter(|(field, _)| *field != key);
             fields.all(|(field, value)| {
-                ours.get(field) != Some(value) && (!value.is_null() || ours.get(field).is_some())
+                live.get(field) != Some(value) && (!value.is_null() || live.get(field).is_some())
             })
         };
-        self.ours.iter().filter(fits).map(|ours| identity(&ours[key], protocol(ours))).collect()
+        self.live_ports
+            .iter()
+            .filter(could_be_changed)
+            .map(|live| identity(&live[key], protocol(live)))
+            .collect()
     }
 
-    /// Returns the identity that a patch entry changes or adds. `place` is the entry's position among the entries with this number.
+    /// Returns the identity that a patch entry changes or adds. `position` is the entry's position among the entries with this number.
     ///
     /// If there are several entries and no entry has a protocol, each entry refers to a different live port, by position. If the patch has
     /// an order list, the entries are in reverse order, because the client sorted them by number with a comparison that reverses equal
     /// items.
-    fn changed(&self, number: &Value, entry: &Value, place: usize) -> String {
-        let nameless = self.entries.len() > 1 && self.nameless();
-        let turned = self.computed().is_some() && self.entries.len() == self.ours.len();
-        let place = if turned { self.ours.len().saturating_sub(place + 1) } else { place };
-        match self.ours.get(if nameless { place } else { 0 }) {
-            Some(ours) if nameless || self.is_unique_number(entry) => identity(number, protocol(ours)),
+    fn changed_identity(&self, number: &Value, entry: &Value, position: usize) -> String {
+        let by_position = self.entries.len() > 1 && self.entries_omit_protocol();
+        let is_reversed =
+            self.computed_order_count().is_some() && self.entries.len() == self.live_ports.len();
+        let position =
+            if is_reversed { self.live_ports.len().saturating_sub(position + 1) } else { position };
+        match self.live_ports.get(if by_position { position } else { 0 }) {
+            Some(live) if by_position || self.is_unique_number(entry) => identity(number, protocol(live)),
             _ => identity(number, protocol(entry)),
         }
     }
 
     /// Returns the identities that a delete of this number removes.
-    fn deleted(&self, number: &Value, entry: &Value) -> Vec<String> {
+    fn deleted_identities(&self, number: &Value, entry: &Value) -> Vec<String> {
         if entry.get(PROTOCOL).is_some() {
             return vec![identity(number, protocol(entry))];
         }
         // The order list shows how many ports stay. A patch that a client computed keeps the ports whose protocol one of its entries names.
         // If more ports must stay, the last of the remaining live ports are kept.
-        let named =
-            |ours: &&&Value| self.entries.iter().any(|entry| entry.get(PROTOCOL) == ours.get(PROTOCOL));
-        let stay = self.ordered.unwrap_or_default().saturating_sub(self.entries.len());
-        let mut gone: Vec<&&Value> =
-            self.ours.iter().filter(|ours| self.ordered.is_none() || !named(ours)).collect();
-        gone.truncate(gone.len().saturating_sub(stay));
-        gone.into_iter().map(|ours| identity(number, protocol(ours))).collect()
+        let protocol_in_patch =
+            |live: &&&Value| self.entries.iter().any(|entry| entry.get(PROTOCOL) == live.get(PROTOCOL));
+        let keep_count = self.order_count.unwrap_or_default().saturating_sub(self.entries.len());
+        let mut removed: Vec<&&Value> = self
+            .live_ports
+            .iter()
+            .filter(|live| self.order_count.is_none() || !protocol_in_patch(live))
+            .collect();
+        removed.truncate(removed.len().saturating_sub(keep_count));
+        removed.into_iter().map(|live| identity(number, protocol(live))).collect()
     }
 }
 
@@ -396,7 +416,7 @@ fn ambiguous(number: &Value, several: &[String]) -> PatchError {
 fn order_of(
     key: &str,
     order: &[Value],
-    numbers: &BTreeMap<String, Number<'_>>,
+    numbers: &BTreeMap<String, NumberEntries<'_>>,
     added: &BTreeMap<String, Vec<String>>,
 ) -> Vec<String> {
     let mut queues: BTreeMap<String, std::vec::IntoIter<String>> = BTreeMap::new();
@@ -408,9 +428,9 @@ fn order_of(
                 return Some(identity(number, protocol(item)));
             }
             let queue = queues.entry(number.to_string()).or_insert_with(|| {
-                let about = numbers.get(&number.to_string());
-                let ours = about.map(|a| a.ours.as_slice()).unwrap_or_default();
-                let known = ours.iter().map(|ours| identity(number, protocol(ours)));
+                let same_number = numbers.get(&number.to_string());
+                let live_ports = same_number.map(|a| a.live_ports.as_slice()).unwrap_or_default();
+                let known = live_ports.iter().map(|port| identity(number, protocol(port)));
                 let added = added.get(&number.to_string()).cloned().unwrap_or_default();
                 let mut ids: Vec<String> = Vec::new();
                 for id in known.chain(added) {
@@ -418,7 +438,7 @@ fn order_of(
                         ids.push(id);
                     }
                 }
-                if about.is_some_and(Number::adds_second_protocol) {
+                if same_number.is_some_and(NumberEntries::adds_second_protocol) {
                     ids.reverse();
                 }
                 ids.into_iter()

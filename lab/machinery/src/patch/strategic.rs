@@ -43,7 +43,7 @@ pub(super) fn read(body: &[u8], validation: FieldValidation) -> Result<(Value, V
 pub(super) fn apply(kind: &'static KindSchema, live: &Value, patch: Value) -> Result<Value, Box<Status>> {
     let mut patched = live.as_object().cloned().unwrap_or_default();
     let Value::Object(mut patch) = patch else { return Ok(live.clone()) };
-    ports::complete(kind, &patched, &mut patch);
+    ports::rebuild_shared_ports(kind, &patched, &mut patch);
     let fields = Fields::Struct(kind.root());
     merge_map(&fields, &mut patched, patch).map_err(|error| error.status(kind, live))?;
     Ok(Value::Object(patched))
@@ -122,8 +122,8 @@ fn merge_map(
         return Ok(());
     }
     retain_keys(original, &mut patch)?;
-    check_names(fields, &patch)?;
-    ordered_lists(fields, original, &mut patch)?;
+    check_list_directives(fields, &patch)?;
+    merge_ordered_lists(fields, original, &mut patch)?;
     for (key, value) in patch {
         let (key, deletes) = match key.strip_prefix(DELETE_PREFIX) {
             Some(key) => (key.to_owned(), true),
@@ -134,19 +134,19 @@ fn merge_map(
             continue;
         }
         match (original.get_mut(&key), value) {
-            (Some(Value::Object(ours)), Value::Object(theirs)) => {
-                merge_map(&fields.below(&key), ours, theirs).map_err(|error| error.below(&key))?;
+            (Some(Value::Object(live_value)), Value::Object(patch_value)) => {
+                merge_map(&fields.below(&key), live_value, patch_value).map_err(|error| error.below(&key))?;
             }
-            (Some(Value::Array(ours)), Value::Array(theirs)) => {
+            (Some(Value::Array(live_value)), Value::Array(patch_value)) => {
                 let rule = ListRule::of(fields.field(&key));
                 if deletes {
-                    let gone: HashSet<String> = theirs.iter().map(ToString::to_string).collect();
-                    ours.retain(|item| !gone.contains(&item.to_string()));
+                    let to_delete: HashSet<String> = patch_value.iter().map(ToString::to_string).collect();
+                    live_value.retain(|item| !to_delete.contains(&item.to_string()));
                 } else if rule.key.is_some() {
-                    let merged = merge_list(&rule, std::mem::take(ours), theirs, None);
-                    *ours = merged.map_err(|error| error.below(&key))?;
+                    let merged = merge_list(&rule, std::mem::take(live_value), patch_value, None);
+                    *live_value = merged.map_err(|error| error.below(&key))?;
                 } else {
-                    *ours = theirs;
+                    *live_value = patch_value;
                 }
             }
             (_, value) if !deletes => match without_directives(value) {
@@ -169,7 +169,7 @@ fn bad_directive(directive: &Value, map: &Map<String, Value>) -> PatchError {
 }
 
 /// Checks that each list directive is well-formed and refers to a field of this map.
-fn check_names(fields: &Fields<'static>, patch: &Map<String, Value>) -> Result<(), PatchError> {
+fn check_list_directives(fields: &Fields<'static>, patch: &Map<String, Value>) -> Result<(), PatchError> {
     for (name, value) in patch {
         let (prefix, format) = if name.starts_with(ORDER_PREFIX.trim_end_matches('/')) {
             (ORDER_PREFIX, "invalid patch format of setElementOrder list")
@@ -185,13 +185,13 @@ fn check_names(fields: &Fields<'static>, patch: &Map<String, Value>) -> Result<(
                 format!("unable to find api field in struct {} for the json field {field:?}", strukt.name);
             return Err(PatchError::other(detail));
         };
-        let fits = |item: &Value| match &known.ty {
+        let has_item_type = |item: &Value| match &known.ty {
             Type::List(list) if matches!(list.item, Type::Struct(_)) => item.is_object(),
             Type::List(list) if matches!(list.item, Type::Scalar(Scalar::String, _)) => item.is_string(),
             _ => true,
         };
         let given = value.as_array().map_or(&[][..], Vec::as_slice);
-        if prefix == DELETE_PREFIX && !given.iter().all(fits) {
+        if prefix == DELETE_PREFIX && !given.iter().all(has_item_type) {
             let detail = format!("list element types are not identical: {}", go::text(value));
             return Err(PatchError::other(detail).below(field));
         }
@@ -206,13 +206,13 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
     let Value::Array(keys) = keys else { return Err(BAD) };
     let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
     let listed = |name: &String| keys.contains(name.as_str());
-    let strange = patch.iter().any(|(name, value)| {
+    let has_unlisted_field = patch.iter().any(|(name, value)| {
         !value.is_null()
             && !name.starts_with(DELETE_PREFIX)
             && !name.starts_with(ORDER_PREFIX)
             && !listed(name)
     });
-    if strange {
+    if has_unlisted_field {
         return Err(BAD);
     }
     original.retain(|name, _| listed(name));
@@ -220,7 +220,7 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
 }
 
 /// Merges the lists that have a `$setElementOrder` directive, and removes those lists and their directives from the patch.
-fn ordered_lists(
+fn merge_ordered_lists(
     fields: &Fields<'static>,
     original: &mut Map<String, Value>,
     patch: &mut Map<String, Value>,
@@ -239,21 +239,21 @@ fn ordered_lists(
             Some(_) => Err(PatchError::Format("invalid patch format of setElementOrder list")),
         };
         let nulled = patch.get(&key).is_some_and(Value::is_null);
-        let theirs = list_of(patch.remove(&key))?;
-        let ours = if nulled { None } else { list_of(original.get(&key).cloned())? };
-        let merged = match (ours, theirs) {
+        let patch_items = list_of(patch.remove(&key))?;
+        let live_items = if nulled { None } else { list_of(original.get(&key).cloned())? };
+        let merged = match (live_items, patch_items) {
             (None, None) => {
                 if nulled {
                     original.remove(&key);
                 }
                 continue;
             }
-            (None, Some(theirs)) => theirs.into_iter().filter_map(without_directives).collect(),
-            (Some(ours), theirs) if rule.key.is_some() => {
-                merge_list(&rule, ours, theirs.unwrap_or_default(), Some(&order))
+            (None, Some(patch_items)) => patch_items.into_iter().filter_map(without_directives).collect(),
+            (Some(live_items), patch_items) if rule.key.is_some() => {
+                merge_list(&rule, live_items, patch_items.unwrap_or_default(), Some(&order))
                     .map_err(|error| error.below(&key))?
             }
-            (Some(ours), theirs) => theirs.unwrap_or(ours),
+            (Some(live_items), patch_items) => patch_items.unwrap_or(live_items),
         };
         original.insert(key, Value::Array(merged));
     }
@@ -268,43 +268,46 @@ struct Item {
 
 fn merge_list(
     rule: &ListRule,
-    ours: Vec<Value>,
-    theirs: Vec<Value>,
+    live_items: Vec<Value>,
+    patch_items: Vec<Value>,
     order: Option<&[Value]>,
 ) -> Result<Vec<Value>, PatchError> {
-    let kinds = ours.iter().chain(&theirs);
-    if kinds.clone().any(Value::is_array) {
+    let all_items = live_items.iter().chain(&patch_items);
+    if all_items.clone().any(Value::is_array) {
         return Err(PatchError::ListOfLists);
     }
     let key = rule.key.unwrap_or_default();
-    if key.is_empty() || !kinds.clone().any(Value::is_object) {
-        return Ok(merge_scalars(ours, theirs, order));
+    if key.is_empty() || !all_items.clone().any(Value::is_object) {
+        return Ok(merge_scalars(live_items, patch_items, order));
     }
-    if let Some(other) = kinds.clone().find(|item| !item.is_object()) {
+    if let Some(other) = all_items.clone().find(|item| !item.is_object()) {
         return Err(PatchError::other(format!(
             "expected a map in a list merged by {key}, but received a {}",
             go_kind(other)
         )));
     }
     let resolved = if rule.by_protocol {
-        ports::resolve(key, &ours, &theirs, order)?
+        ports::resolve(key, &live_items, &patch_items, order)?
     } else {
-        by_key(key, &ours, &theirs, order)?
+        by_key(key, &live_items, &patch_items, order)?
     };
-    merge_items(rule, ours, theirs, order, resolved)
+    merge_items(rule, live_items, patch_items, order, resolved)
 }
 
 fn by_key(
     key: &str,
-    ours: &[Value],
-    theirs: &[Value],
+    live_items: &[Value],
+    patch_items: &[Value],
     order: Option<&[Value]>,
 ) -> Result<Identities, PatchError> {
     let id = |item: &Value| item.get(key).map(ToString::to_string).ok_or_else(|| no_key(item, key));
     Ok(Identities {
         // Live items without the key match nothing.
-        ours: ours.iter().map(|item| item.get(key).map(ToString::to_string).unwrap_or_default()).collect(),
-        theirs: theirs
+        live: live_items
+            .iter()
+            .map(|item| item.get(key).map(ToString::to_string).unwrap_or_default())
+            .collect(),
+        patch: patch_items
             .iter()
             .map(|item| if is_replace(item) { Ok(Vec::new()) } else { id(item).map(|id| vec![id]) })
             .collect::<Result<_, _>>()?,
@@ -314,51 +317,54 @@ fn by_key(
 
 fn merge_items(
     rule: &ListRule,
-    ours: Vec<Value>,
-    theirs: Vec<Value>,
+    live_items: Vec<Value>,
+    patch_items: Vec<Value>,
     order: Option<&[Value]>,
     ids: Identities,
 ) -> Result<Vec<Value>, PatchError> {
-    let server_order = ids.ours.clone();
+    let server_order = ids.live.clone();
     let mut items: Vec<Option<Item>> =
-        ids.ours.into_iter().zip(ours).map(|(id, value)| Some(Item { id, value })).collect();
+        ids.live.into_iter().zip(live_items).map(|(id, value)| Some(Item { id, value })).collect();
     let mut position: HashMap<String, usize> = HashMap::new();
     for (at, item) in items.iter().enumerate() {
         if let Some(item) = item {
             position.entry(item.id.clone()).or_insert(at);
         }
     }
-    let mut plain: Vec<(String, Map<String, Value>)> = Vec::new();
-    let mut gone: HashSet<String> = HashSet::new();
+    let mut to_merge: Vec<(String, Map<String, Value>)> = Vec::new();
+    let mut deleted: HashSet<String> = HashSet::new();
     let mut replaced = false;
-    for (item, ids) in theirs.into_iter().zip(ids.theirs) {
+    for (item, ids) in patch_items.into_iter().zip(ids.patch) {
         let Value::Object(map) = item else { continue };
         match map.get(DIRECTIVE).map(|d| (d.as_str(), d)) {
-            None => plain.push((ids.into_iter().next().unwrap_or_default(), map)),
+            None => to_merge.push((ids.into_iter().next().unwrap_or_default(), map)),
             Some((Some("replace"), _)) => replaced = true,
-            Some((Some("delete"), _)) => gone.extend(ids),
+            Some((Some("delete"), _)) => deleted.extend(ids),
             Some((Some("merge"), _)) => {
                 return Err(PatchError::other("merging lists cannot yet be specified in the patch"));
             }
             Some((_, directive)) => return Err(bad_directive(directive, &map)),
         }
     }
-    for item in items.iter_mut().filter(|item| item.as_ref().is_some_and(|item| gone.contains(&item.id))) {
+    for item in items.iter_mut().filter(|item| item.as_ref().is_some_and(|item| deleted.contains(&item.id))) {
         *item = None;
     }
-    position.retain(|id, _| !gone.contains(id));
+    position.retain(|id, _| !deleted.contains(id));
     if replaced {
-        return Ok(plain.into_iter().filter_map(|(_, map)| without_directives(Value::Object(map))).collect());
+        return Ok(to_merge
+            .into_iter()
+            .filter_map(|(_, map)| without_directives(Value::Object(map)))
+            .collect());
     }
     if let Some(order) = order {
-        check_order(&plain, order, rule.key.unwrap_or_default())?;
+        check_order(&to_merge, order, rule.key.unwrap_or_default())?;
     }
     let patch_order: Vec<String> =
-        if order.is_some() { ids.order } else { plain.iter().map(|(id, _)| id.clone()).collect() };
-    for (id, map) in plain {
+        if order.is_some() { ids.order } else { to_merge.iter().map(|(id, _)| id.clone()).collect() };
+    for (id, map) in to_merge {
         let at = position.get(&id).copied();
-        if let Some(Some(Item { value: Value::Object(ours), .. })) = at.and_then(|at| items.get_mut(at)) {
-            merge_map(&rule.items, ours, map)?;
+        if let Some(Some(Item { value: Value::Object(live_map), .. })) = at.and_then(|at| items.get_mut(at)) {
+            merge_map(&rule.items, live_map, map)?;
         } else {
             position.insert(id.clone(), items.len());
             items.push(without_directives(Value::Object(map)).map(|value| Item { id, value }));
@@ -368,12 +374,16 @@ fn merge_items(
 }
 
 /// Checks that the patch's items are in the order of its `$setElementOrder` list. Only the merge key is compared.
-fn check_order(plain: &[(String, Map<String, Value>)], order: &[Value], key: &str) -> Result<(), PatchError> {
+fn check_order(
+    to_merge: &[(String, Map<String, Value>)],
+    order: &[Value],
+    key: &str,
+) -> Result<(), PatchError> {
     let mut rest = order.iter();
-    if plain.iter().all(|(_, map)| rest.any(|item| item.get(key) == map.get(key))) {
+    if to_merge.iter().all(|(_, map)| rest.any(|item| item.get(key) == map.get(key))) {
         return Ok(());
     }
-    let list = Value::Array(plain.iter().map(|(_, map)| Value::Object(map.clone())).collect());
+    let list = Value::Array(to_merge.iter().map(|(_, map)| Value::Object(map.clone())).collect());
     Err(PatchError::other(format!(
         "The order in patch list:\n{}\n doesn't match $setElementOrder list:\n{}\n",
         go::text(&list),
@@ -410,14 +420,14 @@ fn arrange(items: Vec<Item>, patch_order: &[String], server_order: &[String]) ->
     out.into_iter().map(|item| item.value).collect()
 }
 
-fn merge_scalars(ours: Vec<Value>, theirs: Vec<Value>, order: Option<&[Value]>) -> Vec<Value> {
+fn merge_scalars(live_items: Vec<Value>, patch_items: Vec<Value>, order: Option<&[Value]>) -> Vec<Value> {
     let id = ToString::to_string;
-    let server_order: Vec<String> = ours.iter().map(id).collect();
-    let patch_order: Vec<String> = order.unwrap_or(&theirs).iter().map(id).collect();
+    let server_order: Vec<String> = live_items.iter().map(id).collect();
+    let patch_order: Vec<String> = order.unwrap_or(&patch_items).iter().map(id).collect();
     let mut seen = HashSet::new();
-    let items = ours
+    let items = live_items
         .into_iter()
-        .chain(theirs)
+        .chain(patch_items)
         .map(|value| Item { id: value.to_string(), value })
         .filter(|item| seen.insert(item.id.clone()))
         .collect();

@@ -76,7 +76,7 @@ fn wrong_wire_type(field: &Field, token: &Token<'_>) -> Fault {
         Some(first) => first.to_uppercase().chain(letters).collect(),
         None => String::new(),
     };
-    Fault::Type { shape: token.shape(), field: field_name }
+    Fault::Type { shape: token.wire_type(), field: field_name }
 }
 
 /// Decodes one item of a repeated field, or all items if they are packed numbers.

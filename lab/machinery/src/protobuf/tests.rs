@@ -55,8 +55,8 @@ fn bytes(number: u64, content: &[u8]) -> Vec<u8> {
     out
 }
 
-fn number(at: u64, value: i64) -> Vec<u8> {
-    [varint(at << 3), varint(value.cast_unsigned())].concat()
+fn number(field_number: u64, value: i64) -> Vec<u8> {
+    [varint(field_number << 3), varint(value.cast_unsigned())].concat()
 }
 
 fn varint(mut value: u64) -> Vec<u8> {
@@ -100,32 +100,32 @@ fn write(message: &Message, object: &Map<String, Value>) -> Vec<u8> {
     out
 }
 
-fn write_one(at: u64, ty: Type, value: &Value) -> Vec<u8> {
+fn write_one(field_number: u64, ty: Type, value: &Value) -> Vec<u8> {
     match ty {
-        Type::Text => bytes(at, value.as_str().unwrap().as_bytes()),
-        Type::Bytes => bytes(at, &STANDARD.decode(value.as_str().unwrap()).unwrap()),
-        Type::Integer => number(at, value.as_i64().unwrap()),
-        Type::Bool => number(at, i64::from(value.as_bool().unwrap())),
+        Type::Text => bytes(field_number, value.as_str().unwrap().as_bytes()),
+        Type::Bytes => bytes(field_number, &STANDARD.decode(value.as_str().unwrap()).unwrap()),
+        Type::Integer => number(field_number, value.as_i64().unwrap()),
+        Type::Bool => number(field_number, i64::from(value.as_bool().unwrap())),
         Type::Time { .. } => {
-            let Some(text) = value.as_str() else { return bytes(at, b"") };
+            let Some(text) = value.as_str() else { return bytes(field_number, b"") };
             let time: jiff::Timestamp = text.parse().unwrap();
             let nanos = number(2, time.subsec_nanosecond().into());
-            bytes(at, &[number(1, time.as_second()), nanos].concat())
+            bytes(field_number, &[number(1, time.as_second()), nanos].concat())
         }
         Type::IntOrString => {
             let text = value.as_str().unwrap_or_default();
             let (is_text, given) = (value.is_string(), value.as_i64().unwrap_or_default());
             let parts = [number(1, is_text.into()), number(2, given), bytes(3, text.as_bytes())];
-            bytes(at, &parts.concat())
+            bytes(field_number, &parts.concat())
         }
-        Type::Quantity => bytes(at, &bytes(1, value.as_str().unwrap().as_bytes())),
-        Type::Json => bytes(at, &bytes(1, value.to_string().as_bytes())),
+        Type::Quantity => bytes(field_number, &bytes(1, value.as_str().unwrap().as_bytes())),
+        Type::Json => bytes(field_number, &bytes(1, value.to_string().as_bytes())),
         Type::Texts => {
             let texts =
                 value.as_array().unwrap().iter().map(|text| bytes(1, text.as_str().unwrap().as_bytes()));
-            bytes(at, &texts.collect::<Vec<_>>().concat())
+            bytes(field_number, &texts.collect::<Vec<_>>().concat())
         }
-        Type::Message(name) => bytes(at, &write(named(name).unwrap(), value.as_object().unwrap())),
+        Type::Message(name) => bytes(field_number, &write(named(name).unwrap(), value.as_object().unwrap())),
     }
 }
 
@@ -176,10 +176,10 @@ fn any_value(ty: Type, rng: &mut StdRng) -> Value {
 }
 
 /// Asserts that a field in the message table (`messages.txt`) has the same type as in the kind's schema, and recurses into messages.
-fn same_type(ty: Type, other: &kinds::Type, path: &str) {
+fn assert_same_type(ty: Type, other: &kinds::Type, path: &str) {
     let fits = match (ty, other) {
         (Type::Message(name), kinds::Type::Struct(_)) => {
-            return same_fields(named(name).unwrap(), other.as_struct().unwrap(), path);
+            return assert_same_fields(named(name).unwrap(), other.as_struct().unwrap(), path);
         }
         (Type::Texts, kinds::Type::List(list)) => list.item.as_scalar() == Some(Scalar::String),
         (_, kinds::Type::Scalar(scalar, _)) => matches!(
@@ -228,29 +228,29 @@ const NEWER_FIELDS: &[&str] = &[
     "VolumeMountStatus.volumeStatus",
 ];
 
-fn flat(message: &Message) -> Vec<&Field> {
-    let of = |field| match field {
-        &Field { inline: true, ty: Type::Message(name), .. } => flat(named(name).unwrap()),
-        own => vec![own],
+fn flattened_fields(message: &Message) -> Vec<&Field> {
+    let flatten_field = |field| match field {
+        &Field { inline: true, ty: Type::Message(name), .. } => flattened_fields(named(name).unwrap()),
+        message_field => vec![message_field],
     };
-    message.fields.iter().flat_map(of).collect()
+    message.fields.iter().flat_map(flatten_field).collect()
 }
 
-fn same_fields(message: &Message, strukt: &'static StructType, path: &str) {
+fn assert_same_fields(message: &Message, strukt: &'static StructType, path: &str) {
     let depth = path.matches('.').count();
-    let fields = flat(message);
+    let fields = flattened_fields(message);
     for field in &fields {
         let path = format!("{path}.{}", field.name);
         match strukt.field(field.name).map(|(_, found)| &found.ty) {
-            Some(kinds::Type::List(list)) if field.repeated => same_type(field.ty, &list.item, &path),
-            Some(kinds::Type::Map(map)) if field.map => same_type(field.ty, &map.value, &path),
-            Some(other) if !field.repeated && !field.map => same_type(field.ty, other, &path),
+            Some(kinds::Type::List(list)) if field.repeated => assert_same_type(field.ty, &list.item, &path),
+            Some(kinds::Type::Map(map)) if field.map => assert_same_type(field.ty, &map.value, &path),
+            Some(other) if !field.repeated && !field.map => assert_same_type(field.ty, other, &path),
             Some(other) => panic!("{path} is {other:?} there"),
             None => panic!("{path} is not in the schema"),
         }
     }
     for field in &strukt.fields {
-        let known = fields.iter().any(|own| own.name == field.name);
+        let known = fields.iter().any(|message_field| message_field.name == field.name);
         let key = format!("{}.{}", strukt.name, field.name);
         // A kind can be nested in another kind, such as the options of an Eviction or a claim template.
         let is_kind = depth == 0 || matches!(strukt.name, "DeleteOptions" | "PersistentVolumeClaim");
@@ -263,7 +263,7 @@ fn same_fields(message: &Message, strukt: &'static StructType, path: &str) {
 fn the_table_and_the_schema_have_the_same_fields() {
     for kind in kinds::kinds() {
         if let Some(message) = of_kind(kind.group, kind.kind) {
-            same_fields(message, kind.root(), kind.kind);
+            assert_same_fields(message, kind.root(), kind.kind);
         }
     }
 }
@@ -274,13 +274,14 @@ fn every_served_kind_can_be_decoded() {
     assert_eq!(lines, messages);
     for kind in kinds::kinds() {
         // This project's CRDs have no protobuf encoding, like all custom resources.
-        let own = !kind.group.is_empty() && !kind.group.ends_with("k8s.io") && kind.group.contains('.');
+        let is_project_crd =
+            !kind.group.is_empty() && !kind.group.ends_with("k8s.io") && kind.group.contains('.');
         // A Status only appears in responses.
-        let answer = kind.kind == "Status";
+        let is_status = kind.kind == "Status";
         // The schemas in a CRD are stored as plain JSON.
         let definition = kind.kind == "CustomResourceDefinition";
         assert!(
-            own || answer || definition || of_kind(kind.group, kind.kind).is_some(),
+            is_project_crd || is_status || definition || of_kind(kind.group, kind.kind).is_some(),
             "{} of {:?}",
             kind.kind,
             kind.group

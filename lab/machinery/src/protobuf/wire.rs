@@ -1,4 +1,4 @@
-//! The protobuf wire format: numbered fields, each with a wire type (called its shape here).
+//! The protobuf wire format: numbered fields, each with a wire type.
 
 use super::fault::Fault;
 
@@ -18,11 +18,11 @@ pub(super) enum Token<'a> {
 
 impl Token<'_> {
     /// Returns the number of the wire type.
-    pub(super) fn shape(&self) -> u64 {
+    pub(super) fn wire_type(&self) -> u64 {
         match self {
             Self::Varint(_) => 0,
             Self::Bytes(_) => 2,
-            Self::Other(shape) => *shape,
+            Self::Other(wire_type) => *wire_type,
         }
     }
 }
@@ -66,17 +66,17 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
-    fn content(&mut self, shape: u64) -> Result<Token<'a>, Fault> {
-        Ok(match shape {
+    fn content(&mut self, wire_type: u64) -> Result<Token<'a>, Fault> {
+        Ok(match wire_type {
             0 => Token::Varint(self.varint()?),
-            1 => self.bytes(8).map(|_| Token::Other(shape))?,
+            1 => self.bytes(8).map(|_| Token::Other(wire_type))?,
             2 => {
                 let length = self.varint()?;
                 Token::Bytes(self.bytes(length)?)
             }
-            3 => self.group().map(|()| Token::Other(shape))?,
-            5 => self.bytes(4).map(|_| Token::Other(shape))?,
-            _ => return Err(Fault::Shape(shape)),
+            3 => self.group().map(|()| Token::Other(wire_type))?,
+            5 => self.bytes(4).map(|_| Token::Other(wire_type))?,
+            _ => return Err(Fault::Shape(wire_type)),
         })
     }
 
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
             match self.varint()? & 7 {
                 3 => depth += 1,
                 4 => depth -= 1,
-                shape => self.content(shape).map(|_| ())?,
+                wire_type => self.content(wire_type).map(|_| ())?,
             }
             if depth > MAX_GROUP_DEPTH {
                 return Err(Fault::Depth);
@@ -98,14 +98,14 @@ impl<'a> Reader<'a> {
 
     fn field(&mut self) -> Result<(u64, Token<'a>), Fault> {
         let key = self.varint()?;
-        let (number, shape) = (key >> 3, key & 7);
-        if shape == 4 {
+        let (number, wire_type) = (key >> 3, key & 7);
+        if wire_type == 4 {
             return Err(Fault::GroupEnd(self.message));
         }
         if number == 0 {
-            return Err(Fault::Number { message: self.message, shape });
+            return Err(Fault::Number { message: self.message, shape: wire_type });
         }
-        Ok((number, self.content(shape)?))
+        Ok((number, self.content(wire_type)?))
     }
 }
 

@@ -65,7 +65,7 @@ const KINDS: [(&str, &str, &str); 26] = [
 const SCALE: (&str, &str, &str) = ("autoscaling", "Scale", "io.k8s.api.autoscaling.v1.Scale");
 
 /// The kinds of this project's CRDs.
-const OWN: [&str; 4] = ["LoadBalancerPool", "NodePort", "NodePortRange", "ServicePool"];
+const PROJECT_KINDS: [&str; 4] = ["LoadBalancerPool", "NodePort", "NodePortRange", "ServicePool"];
 
 /// All definitions that the served kinds and their lists need, by OpenAPI name.
 pub fn definitions() -> Map<String, Value> {
@@ -182,16 +182,16 @@ pub(super) fn build() -> Schemas {
         known: HashMap::new(),
         keeps_zeros: false,
     };
-    let own = OWN.map(|kind| (crds::GROUP, kind, leak(&custom::id(kind))));
+    let project_kinds = PROJECT_KINDS.map(|kind| (crds::GROUP, kind, leak(&custom::id(kind))));
     let roots = KINDS.into_iter().chain([SCALE]).map(|kind| (kind, "v1"));
-    let roots = roots.chain(own.into_iter().map(|kind| (kind, crds::VERSION)));
+    let roots = roots.chain(project_kinds.into_iter().map(|kind| (kind, crds::VERSION)));
     let mut roots: Vec<_> = roots.map(|(kind, version)| (kind, version, builder.strukt(kind.2))).collect();
     builder.keeps_zeros = true;
     for stored in stored_kinds() {
         roots.push(((stored.group, stored.kind, ""), stored.version, builder.strukt(&stored.id)));
     }
     let mut structs: Vec<StructType> = builder.structs.into_iter().flatten().collect();
-    fill_always(&mut structs);
+    fill_always_serialized(&mut structs);
     let kinds = roots
         .into_iter()
         .map(|((group, kind, _), version, root)| KindSchema {
@@ -341,17 +341,17 @@ fn scalar(kind: &str, format: Option<&str>, go: Option<&'static str>) -> Type {
 }
 
 /// Computes the fields that each struct serializes even if the client sent nothing. This recurses into non-pointer structs.
-fn fill_always(structs: &mut [StructType]) {
+fn fill_always_serialized(structs: &mut [StructType]) {
     let mut done: Vec<Option<Map<String, Value>>> = vec![None; structs.len()];
     for at in 0..structs.len() {
-        always(structs, &mut done, at);
+        always_serialized_fields(structs, &mut done, at);
     }
     for (strukt, map) in structs.iter_mut().zip(done) {
         strukt.always = map.unwrap_or_default();
     }
 }
 
-fn always(
+fn always_serialized_fields(
     structs: &[StructType],
     done: &mut Vec<Option<Map<String, Value>>>,
     at: usize,
@@ -364,7 +364,7 @@ fn always(
         if field.omit == Omit::Never {
             let zero = match &field.ty {
                 _ if field.pointer => Value::Null,
-                Type::Struct(inner) => Value::Object(always(structs, done, *inner)),
+                Type::Struct(inner) => Value::Object(always_serialized_fields(structs, done, *inner)),
                 Type::List(_) | Type::Map(_) => Value::Null,
                 Type::Scalar(scalar, _) => scalar.zero(),
             };

@@ -32,22 +32,22 @@ pub(super) fn add(definitions: &mut Map<String, Value>) {
 /// Returns the schemas of `apiVersion`, `kind` and `metadata`, which are the same for every kind.
 fn type_meta() -> Vec<(String, Value)> {
     let schema = ServiceCIDR::json_schema(&mut SchemaGenerator::default()).to_value();
-    let of = |field: &str| Some((field.to_owned(), schema.get("properties")?.get(field)?.clone()));
-    ["apiVersion", "kind", "metadata"].into_iter().filter_map(of).collect()
+    let property = |field: &str| Some((field.to_owned(), schema.get("properties")?.get(field)?.clone()));
+    ["apiVersion", "kind", "metadata"].into_iter().filter_map(property).collect()
 }
 
 /// Moves an object's schema into the definitions and returns a reference to the new definition. Schemas of other types stay inline.
 fn hoist(schema: Value, name: &str, field: &str, definitions: &mut Map<String, Value>) -> Value {
     let Value::Object(mut schema) = schema else { return schema };
-    let described = |reference: Value, schema: &Map<String, Value>| {
+    let with_description = |reference: Value, schema: &Map<String, Value>| {
         let mut reference = reference;
         if let Some(text) = schema.get("description") {
             reference["description"] = text.clone();
         }
         reference
     };
-    if let Some(known) = known(field, &schema) {
-        return described(reference(known), &schema);
+    if let Some(known) = built_in_definition(field, &schema) {
+        return with_description(reference(known), &schema);
     }
     if let Some(items) = schema.remove("items") {
         let singular = if field == "conditions" { "condition" } else { field };
@@ -58,7 +58,7 @@ fn hoist(schema: Value, name: &str, field: &str, definitions: &mut Map<String, V
     let properties: Map<String, Value> = properties
         .into_iter()
         .map(|(field, schema)| {
-            let inner = format!("{name}{}", capital(&field));
+            let inner = format!("{name}{}", capitalize(&field));
             let schema = hoist(schema, &inner, &field, definitions);
             (field, schema)
         })
@@ -66,13 +66,13 @@ fn hoist(schema: Value, name: &str, field: &str, definitions: &mut Map<String, V
     schema.insert("properties".to_owned(), Value::Object(properties));
     schema.remove("x-kubernetes-validations");
     schema.remove("nullable");
-    let out = described(reference(&id(name)), &schema);
+    let out = with_description(reference(&id(name)), &schema);
     definitions.insert(id(name), Value::Object(schema));
     out
 }
 
 /// Returns the `k8s-openapi` definition for a field with this name, if there is one.
-fn known(field: &str, schema: &Map<String, Value>) -> Option<&'static str> {
+fn built_in_definition(field: &str, schema: &Map<String, Value>) -> Option<&'static str> {
     schema.get("properties")?;
     match field {
         "condition" => Some("io.k8s.apimachinery.pkg.apis.meta.v1.Condition"),
@@ -87,7 +87,7 @@ fn reference(id: &str) -> Value {
     json!({"$ref": format!("#/definitions/{id}")})
 }
 
-fn capital(field: &str) -> String {
+fn capitalize(field: &str) -> String {
     let mut letters = field.chars();
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
 }

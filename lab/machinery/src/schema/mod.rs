@@ -50,7 +50,7 @@ impl KindSchema {
     /// Returns the top-level struct of the kind.
     pub fn root(&'static self) -> &'static StructType {
         match &self.root {
-            Root::BuiltIn(index) => structs(*index),
+            Root::BuiltIn(index) => struct_at(*index),
             Root::Untyped(root) => root,
         }
     }
@@ -138,7 +138,7 @@ impl Type {
     /// Returns the struct, if the type is one.
     pub fn as_struct(&self) -> Option<&'static StructType> {
         match self {
-            Type::Struct(at) => Some(structs(*at)),
+            Type::Struct(at) => Some(struct_at(*at)),
             _ => None,
         }
     }
@@ -154,7 +154,7 @@ impl Type {
     /// The Go type as decode errors name it, such as `[]v1.ServicePort`.
     pub fn go_name(&self) -> String {
         match self {
-            Type::Struct(at) => format!("v1.{}", structs(*at).name),
+            Type::Struct(at) => format!("v1.{}", struct_at(*at).name),
             Type::List(list) => format!("[]{}", list.item.go_name()),
             Type::Map(map) => {
                 map.go.map_or_else(|| format!("map[string]{}", map.value.go_name()), ToOwned::to_owned)
@@ -235,7 +235,7 @@ fn schemas() -> &'static Schemas {
     SCHEMAS.get_or_init(build::build)
 }
 
-fn structs(at: usize) -> &'static StructType {
+fn struct_at(at: usize) -> &'static StructType {
     // Only `build` creates indices, and it also creates the table, so every index is in range.
     &schemas().structs[at]
 }
@@ -256,14 +256,14 @@ mod tests {
 
     use super::*;
 
-    fn at(group: &str, kind: &str, path: &[&str]) -> &'static Field {
+    fn field_at(group: &str, kind: &str, path: &[&str]) -> &'static Field {
         let mut strukt = find(group, "v1", kind).unwrap().root();
         let mut field = None;
         for name in path {
             let found = strukt.field(name).unwrap_or_else(|| panic!("{kind} has no {name}")).1;
             field = Some(found);
             strukt = match &found.ty {
-                Type::Struct(at) => structs(*at),
+                Type::Struct(at) => struct_at(*at),
                 Type::List(list) => list.item.as_struct().unwrap_or(strukt),
                 _ => strukt,
             };
@@ -282,16 +282,16 @@ mod tests {
     #[case("", "Node", &["status", "capacity"], "v1.ResourceList")]
     #[case("discovery.k8s.io", "EndpointSlice", &["endpoints", "conditions", "ready"], "bool")]
     fn go_types(#[case] group: &str, #[case] kind: &str, #[case] path: &[&str], #[case] expected: &str) {
-        assert_eq!(at(group, kind, path).ty.go_name(), expected);
+        assert_eq!(field_at(group, kind, path).ty.go_name(), expected);
     }
 
     #[test]
     fn service_ports_are_keyed_by_port_and_protocol_and_merged_by_port() {
-        let ports = at("", "Service", &["spec", "ports"]);
+        let ports = field_at("", "Service", &["spec", "ports"]);
         let Type::List(list) = &ports.ty else { panic!("not a list") };
         assert_eq!(list.kind, ListKind::Map(vec!["port", "protocol"]));
         assert_eq!(ports.merge.key, Some("port"));
-        assert_eq!(at("", "Service", &["spec", "ports", "protocol"]).key_default, Some("TCP"));
+        assert_eq!(field_at("", "Service", &["spec", "ports", "protocol"]).key_default, Some("TCP"));
     }
 
     #[rstest]

@@ -155,11 +155,11 @@ impl Resolver {
         let query = request.queries.first()?.clone();
         let lookup_result = match names::parse_name(&query.name.to_ascii()) {
             QueryTarget::Foreign => {
-                return self.query_upstream(query_bytes).await.or_else(|| failed(&request));
+                return self.query_upstream(query_bytes).await.or_else(|| server_failure(&request));
             }
             QueryTarget::Nothing => LookupResult::Unknown,
             QueryTarget::Service { service, namespace, host } => {
-                self.of_service(&service, &namespace, host.as_deref())
+                self.look_up_service(&service, &namespace, host.as_deref())
             }
         };
         let mut response = response(&request, ResponseCode::NoError);
@@ -167,7 +167,7 @@ impl Resolver {
         match lookup_result {
             LookupResult::Unknown => response.metadata.response_code = ResponseCode::NXDomain,
             LookupResult::Addresses(ips) => {
-                for ip in ips.into_iter().filter(|ip| fits(*ip, query.query_type)) {
+                for ip in ips.into_iter().filter(|ip| matches_record_type(*ip, query.query_type)) {
                     response.add_answer(Record::from_rdata(query.name.clone(), TTL, RData::from(ip)));
                 }
             }
@@ -175,26 +175,26 @@ impl Resolver {
                 let target = Name::from_ascii(format!("{}.", name.trim_end_matches('.'))).ok()?;
                 let alias = RData::CNAME(rdata::CNAME(target.clone()));
                 response.add_answer(Record::from_rdata(query.name.clone(), TTL, alias));
-                response.add_answers(self.follow(request.metadata.id, target, query.query_type).await);
+                response.add_answers(self.resolve_cname(request.metadata.id, target, query.query_type).await);
             }
         }
         response.to_vec().ok()
     }
 
-    fn of_service(&self, name: &str, namespace: &str, host: Option<&str>) -> LookupResult {
+    fn look_up_service(&self, name: &str, namespace: &str, host: Option<&str>) -> LookupResult {
         let Some(service) = self.local.get(SERVICES, namespace, name) else { return LookupResult::Unknown };
-        let ours = |slice: &Value| {
+        let belongs_to_service = |slice: &Value| {
             slice.pointer("/metadata/labels/kubernetes.io~1service-name").and_then(Value::as_str)
                 == Some(name)
         };
         let headless = service["spec"]["clusterIP"] == "None";
         let mut slices = if headless { self.local.list(SLICES, Some(namespace)) } else { Vec::new() };
-        slices.retain(ours);
+        slices.retain(belongs_to_service);
         names::of_service(&service, &slices, host)
     }
 
     /// Resolves the target of a CNAME with the host's resolver.
-    async fn follow(&self, id: u16, name: Name, kind: RecordType) -> Vec<Record> {
+    async fn resolve_cname(&self, id: u16, name: Name, kind: RecordType) -> Vec<Record> {
         let mut request = Message::query();
         request.metadata.id = id;
         request.metadata.recursion_desired = true;
@@ -220,7 +220,7 @@ impl Resolver {
     }
 }
 
-const fn fits(ip: IpAddr, kind: RecordType) -> bool {
+const fn matches_record_type(ip: IpAddr, kind: RecordType) -> bool {
     matches!(
         (ip, kind),
         (IpAddr::V4(_), RecordType::A | RecordType::ANY)
@@ -237,6 +237,6 @@ fn response(request: &Message, code: ResponseCode) -> Message {
     response
 }
 
-fn failed(request: &Message) -> Option<Vec<u8>> {
+fn server_failure(request: &Message) -> Option<Vec<u8>> {
     response(request, ResponseCode::ServFail).to_vec().ok()
 }

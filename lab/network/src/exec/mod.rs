@@ -89,12 +89,14 @@ pub(crate) async fn upgrade(request: Request, job: Job) -> Response {
 async fn run_job(job: Job, input: Input, outputs: Outputs) -> Value {
     match job {
         Job::Follow(log) => stream_log(&log, &outputs).await,
-        Job::Command(place, wanted) => {
-            let status = match sandbox::spawn(*place, command(&wanted)).await {
+        Job::Command(place, exec_request) => {
+            let status = match sandbox::spawn(*place, command(&exec_request)).await {
                 Ok(child) => relay_until_exit(child, input, outputs.clone()).await,
-                Err(error) => failure(&format!("command not started: {}: {error}", wanted.program), None),
+                Err(error) => {
+                    failure(&format!("command not started: {}: {error}", exec_request.program), None)
+                }
             };
-            if let Some(hint) = wanted.hint.filter(|_| status != succeeded()) {
+            if let Some(hint) = exec_request.hint.filter(|_| status != succeeded()) {
                 let _ = outputs.send((Output::Stderr, hint.into_bytes())).await;
             }
             status
@@ -120,11 +122,11 @@ async fn stream_log(log: &Log, outputs: &Outputs) -> Value {
     }
 }
 
-fn command(wanted: &ExecRequest) -> Command {
-    let mut command = Command::new(&wanted.program);
+fn command(exec_request: &ExecRequest) -> Command {
+    let mut command = Command::new(&exec_request.program);
     command
-        .args(&wanted.arguments)
-        .stdin(if wanted.stdin { Stdio::piped() } else { Stdio::null() })
+        .args(&exec_request.arguments)
+        .stdin(if exec_request.stdin { Stdio::piped() } else { Stdio::null() })
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true);
@@ -204,10 +206,10 @@ mod tests {
 
     #[test]
     fn a_command_is_read_from_the_query() {
-        let wanted =
+        let exec_request =
             ExecRequest::of(&Parameters::of("command=sh&command=-c&command=echo%20a&stdin=true")).unwrap();
-        assert_eq!((wanted.program.as_str(), wanted.stdin), ("sh", true));
-        assert_eq!(wanted.arguments, ["-c", "echo a"]);
+        assert_eq!((exec_request.program.as_str(), exec_request.stdin), ("sh", true));
+        assert_eq!(exec_request.arguments, ["-c", "echo a"]);
         assert!(ExecRequest::of(&Parameters::of("stdout=true")).is_err());
     }
 

@@ -62,24 +62,25 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(
     job: Job,
 ) -> io::Result<()> {
     let mut session = Session::new(io)?;
-    let late = |_| {
+    let timeout_error = |_| {
         io::Error::new(
             io::ErrorKind::TimedOut,
             format!("timed out waiting for streams: {}", wanted.join(", ")),
         )
     };
-    let mut streams = timeout(OPEN_STREAMS_TIMEOUT, open(&mut session, wanted)).await.map_err(late)??;
+    let mut streams =
+        timeout(OPEN_STREAMS_TIMEOUT, open(&mut session, wanted)).await.map_err(timeout_error)??;
     let mut take = |name: &str| streams.remove(name);
     let Some(errors) = take("error") else { return Ok(()) };
     let input = take("stdin").map_or_else(|| mpsc::channel(1).1, |stream| stream.incoming);
     let to = [take("stdout"), take("stderr")].map(|stream| stream.map(|stream| stream.outgoing));
     let (outputs, outgoing) = mpsc::channel(CHANNEL_CAPACITY);
-    let ended = tokio::select! {
-        (ended, ()) = async { tokio::join!(run_job(job, input, outputs), send_output(to, outgoing)) } => ended,
+    let status = tokio::select! {
+        (status, ()) = async { tokio::join!(run_job(job, input, outputs), send_output(to, outgoing)) } => status,
         // The client has disconnected.
         () = wait_for_disconnect(&mut session) => return Ok(()),
     };
-    errors.outgoing.send(ended.to_string().into_bytes()).await;
+    errors.outgoing.send(status.to_string().into_bytes()).await;
     errors.outgoing.finish().await;
     drop(streams);
     session.close().await;

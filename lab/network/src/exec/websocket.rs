@@ -43,12 +43,12 @@ async fn serve(socket: WebSocket, job: Job) {
     let (input, incoming) = mpsc::channel(CHANNEL_CAPACITY);
     let (outputs, outgoing) = mpsc::channel(CHANNEL_CAPACITY);
     let done = async { tokio::join!(run_job(job, incoming, outputs), send_output(&mut to, outgoing)).0 };
-    let ended = tokio::select! {
-        ended = done => ended,
+    let status = tokio::select! {
+        status = done => status,
         // The client has disconnected.
         () = read_input(from, input) => return,
     };
-    let _ = to.send(message(ERROR_CHANNEL, ended.to_string().as_bytes())).await;
+    let _ = to.send(message(ERROR_CHANNEL, status.to_string().as_bytes())).await;
     // Clients treat a close frame without a code as a failure.
     let normal = CloseFrame { code: close_code::NORMAL, reason: "".into() };
     let _ = to.send(Message::Close(Some(normal))).await;

@@ -84,10 +84,10 @@ fn empty(kind: &'static KindSchema) -> Map<String, Value> {
 }
 
 /// A patch and its duplicate keys.
-type Read = (Map<String, Value>, Vec<String>);
+type ParsedPatch = (Map<String, Value>, Vec<String>);
 
 /// Reads the patch.
-fn read(body: &[u8]) -> Result<Read, Box<Status>> {
+fn read(body: &[u8]) -> Result<ParsedPatch, Box<Status>> {
     let undecodable = |e: &dyn std::fmt::Display| bad_request(format!("error decoding YAML: {e}"));
     let converted;
     let mut duplicates = Vec::new();
@@ -152,7 +152,8 @@ fn check_type(kind: &KindSchema, patch: &Map<String, Value>) -> Result<(), Box<S
 fn check_fields(kind: &'static KindSchema, patch: &Value) -> Result<(), Box<Status>> {
     structured::validate(kind, patch).map_err(|faults| {
         let joined = structured::joined(&faults);
-        let message = format!("failed to create typed patch object ({}): {joined}", title(kind, patch));
+        let message =
+            format!("failed to create typed patch object ({}): {joined}", describe_object(kind, patch));
         user_error(kind, name_of(patch), message, faults)
     })
 }
@@ -162,7 +163,7 @@ struct Merged {
     object: Value,
     managed: Vec<ManagedFieldsEntry>,
     /// The applier's new entry. `finish` sets its timestamp when it adds the entry to `managed`.
-    own: ManagedFieldsEntry,
+    new_entry: ManagedFieldsEntry,
     /// The applier's previous entry.
     last: Option<ManagedFieldsEntry>,
 }
@@ -174,7 +175,7 @@ fn apply_typed(
     mut managed: Vec<ManagedFieldsEntry>,
     ctx: &ApplyContext<'_>,
 ) -> Result<Merged, Box<Status>> {
-    let mut own = ManagedFieldsEntry {
+    let mut new_entry = ManagedFieldsEntry {
         manager: ctx.manager.to_owned(),
         operation: Operation::Apply,
         api_version: kind.api_version.to_owned(),
@@ -183,15 +184,15 @@ fn apply_typed(
         fields: structured::field_set(kind, patch),
     };
     for path in compare::reset_paths(kind, ctx.subresource) {
-        set::remove_below(&mut own.fields, path);
+        set::remove_below(&mut new_entry.fields, path);
     }
-    let last = managed.iter().position(|e| e.same_manager(&own)).map(|at| managed.swap_remove(at));
+    let last = managed.iter().position(|e| e.same_manager(&new_entry)).map(|at| managed.swap_remove(at));
     let merged = structured::merge(kind, live, patch);
     let mut object = match &last {
-        Some(last) => prune(kind, merged, &last.fields, &own.fields, &managed),
+        Some(last) => prune(kind, merged, &last.fields, &new_entry.fields, &managed),
         None => merged,
     };
-    structured::strip_unowned(&mut own.fields);
+    structured::strip_unowned(&mut new_entry.fields);
     let displaced = match ctx.subresource {
         None => displaced::take(kind, live, patch, &mut object),
         Some(_) => Value::Null,
@@ -211,7 +212,7 @@ fn apply_typed(
         set::subtract(&mut entry.fields, &changes.removed);
         !entry.fields.is_empty()
     });
-    Ok(Merged { object, managed, own, last })
+    Ok(Merged { object, managed, new_entry, last })
 }
 
 /// Removes the fields that the manager applied last time but no longer applies, unless another manager owns them.
@@ -219,31 +220,31 @@ fn prune(
     kind: &'static KindSchema,
     merged: Value,
     last: &FieldSet,
-    own: &FieldSet,
+    applier_fields: &FieldSet,
     others: &[ManagedFieldsEntry],
 ) -> Value {
-    let mut owned = own.clone();
+    let mut owned = applier_fields.clone();
     for entry in others {
         set::union(&mut owned, &entry.fields);
     }
-    let mut given_up = last.clone();
-    set::subtract(&mut given_up, &owned);
-    if given_up.is_empty() {
+    let mut no_longer_applied = last.clone();
+    set::subtract(&mut no_longer_applied, &owned);
+    if no_longer_applied.is_empty() {
         return merged;
     }
-    let named = |set: &FieldSet| structured::with_named_fields(kind, set);
-    let (last, owned) = (named(last), named(&owned));
-    let all = named(&structured::field_set(kind, &merged));
+    let with_parents = |set: &FieldSet| structured::with_named_fields(kind, set);
+    let (last, owned) = (with_parents(last), with_parents(&owned));
+    let all = with_parents(&structured::field_set(kind, &merged));
     // First remove all previously applied fields, then restore the fields that any manager still owns.
-    let bare = structured::without(kind, &merged, &last);
+    let without_last_applied = structured::without(kind, &merged, &last);
     let mut unowned = all.clone();
-    set::subtract(&mut unowned, &named(&structured::field_set(kind, &bare)));
+    set::subtract(&mut unowned, &with_parents(&structured::field_set(kind, &without_last_applied)));
     set::subtract(&mut unowned, &owned);
     let kept = structured::without(kind, &merged, &unowned);
     // A field that this manager did not apply stays, regardless of who wrote it.
-    let mut gone = all;
-    set::subtract(&mut gone, &named(&structured::field_set(kind, &kept)));
-    structured::without(kind, &merged, &set::intersection(&gone, &last))
+    let mut removed = all;
+    set::subtract(&mut removed, &with_parents(&structured::field_set(kind, &kept)));
+    structured::without(kind, &merged, &set::intersection(&removed, &last))
 }
 
 /// A manager, as formatted for the conflict message, and the paths of its conflicting fields.
@@ -260,13 +261,13 @@ fn conflicts(
     sorted.sort_by(|a, b| (&a.manager, &a.operation).cmp(&(&b.manager, &b.operation)));
     let mut out = Vec::new();
     for entry in sorted {
-        let mut taken = set::intersection(&entry.fields, contested);
-        set::subtract(&mut taken, client_side_fields);
-        if taken.is_empty() {
+        let mut conflicting = set::intersection(&entry.fields, contested);
+        set::subtract(&mut conflicting, client_side_fields);
+        if conflicting.is_empty() {
             continue;
         }
         let mut paths = Vec::new();
-        set::each_member(&taken, &mut |path| paths.push(set::path_text(path)));
+        set::each_member(&conflicting, &mut |path| paths.push(set::path_text(path)));
         out.push((entry.title(), paths));
     }
     out
@@ -303,20 +304,21 @@ fn finish(
     merged: Merged,
     ctx: &ApplyContext<'_>,
 ) -> Result<Value, Box<Status>> {
-    let Merged { mut object, mut managed, mut own, last } = merged;
+    let Merged { mut object, mut managed, mut new_entry, last } = merged;
     sync_last_applied(&mut object, patch, ctx.manager);
     let mut value = to_serialized(kind, &object, patch)?;
     let same_object = value == *live;
-    let same_set =
-        last.as_ref().is_some_and(|last| last.fields == own.fields && last.api_version == own.api_version);
-    own.time = match last {
+    let same_set = last
+        .as_ref()
+        .is_some_and(|last| last.fields == new_entry.fields && last.api_version == new_entry.api_version);
+    new_entry.time = match last {
         Some(last) if same_object && same_set => last.time,
         // A new manager that applies the existing values becomes an owner, but gets no timestamp because it wrote nothing.
         None if same_object => None,
         _ => Some(time::seconds(ctx.now)),
     };
-    if !own.fields.is_empty() {
-        managed.push(own);
+    if !new_entry.fields.is_empty() {
+        managed.push(new_entry);
     }
     let written = entries::write(managed);
     if written.as_array().is_some_and(|entries| !entries.is_empty())
@@ -331,17 +333,17 @@ fn finish(
 
 /// Converts the result to its serialized form.
 fn to_serialized(kind: &'static KindSchema, object: &Value, patch: &Value) -> Result<Value, Box<Status>> {
-    let cannot = |field: &str, detail: String| {
+    let conversion_error = |field: &str, detail: String| {
         let message = format!(
             "failed to convert new object ({}) to proper version: unable to convert unstructured object to {}: {detail}",
-            title(kind, patch),
-            type_title(kind)
+            describe_object(kind, patch),
+            describe_type(kind)
         );
         let fault = PatchFieldError { field: field.to_owned(), reason: "FieldValueTypeInvalid", detail };
         user_error(kind, name_of(patch), message, vec![fault])
     };
-    let json = serde_json::to_vec(object).map_err(|e| cannot("", e.to_string()))?;
-    let (map, _) = typed::read(kind.root(), &json).map_err(|e| cannot(e.path(), e.of_map()))?;
+    let json = serde_json::to_vec(object).map_err(|e| conversion_error("", e.to_string()))?;
+    let (map, _) = typed::read(kind.root(), &json).map_err(|e| conversion_error(e.path(), e.of_map()))?;
     Ok(decode::with_type_meta(kind, map))
 }
 
@@ -349,14 +351,14 @@ fn name_of(patch: &Value) -> &str {
     patch["metadata"]["name"].as_str().unwrap_or_default()
 }
 
-fn type_title(kind: &KindSchema) -> String {
+fn describe_type(kind: &KindSchema) -> String {
     format!("{}/{}, Kind={}", kind.group, kind.version, kind.kind)
 }
 
 /// Formats the patch's namespace, name and type as in upstream's errors.
-fn title(kind: &KindSchema, patch: &Value) -> String {
+fn describe_object(kind: &KindSchema, patch: &Value) -> String {
     let (name, namespace) = patch.as_object().map(structured::name_of).unwrap_or_default();
-    format!("{namespace}/{name}; {}", type_title(kind))
+    format!("{namespace}/{name}; {}", describe_type(kind))
 }
 
 /// Updates the last-applied annotation when `kubectl` applies, if the object has that annotation.

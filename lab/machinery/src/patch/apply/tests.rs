@@ -46,14 +46,22 @@ fn defaulted(mut object: Value) -> Value {
     object
 }
 
-fn run(live: Option<&Value>, spec: Value, ctx: &ApplyContext<'_>) -> Result<Value, Box<Status>> {
+fn apply_with_defaults(
+    live: Option<&Value>,
+    spec: Value,
+    ctx: &ApplyContext<'_>,
+) -> Result<Value, Box<Status>> {
     apply(kind(), live, &service(spec), ctx).map(|applied| defaulted(applied.value))
 }
 
 #[test]
 fn an_apply_that_creates_owns_the_applied_fields() {
-    let created =
-        run(None, json!({"selector": {"x": "1"}, "ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
+    let created = apply_with_defaults(
+        None,
+        json!({"selector": {"x": "1"}, "ports": [{"port": 80}]}),
+        &ctx("tool-a", 0),
+    )
+    .unwrap();
     assert_eq!(created["spec"]["ports"], json!([{"port": 80, "protocol": "TCP", "targetPort": 80}]));
     assert_eq!(
         created["metadata"]["managedFields"],
@@ -69,24 +77,28 @@ fn an_apply_that_creates_owns_the_applied_fields() {
 #[test]
 fn applying_the_same_again_changes_nothing() {
     let spec = json!({"selector": {"x": "1"}, "ports": [{"port": 80}]});
-    let created = run(None, spec.clone(), &ctx("tool-a", 0)).unwrap();
-    assert_eq!(run(Some(&created), spec, &ctx("tool-a", 9)).unwrap(), created);
+    let created = apply_with_defaults(None, spec.clone(), &ctx("tool-a", 0)).unwrap();
+    assert_eq!(apply_with_defaults(Some(&created), spec, &ctx("tool-a", 9)).unwrap(), created);
 }
 
 /// A Service cannot have two ports with the same name, so keeping both ports would make the Service invalid.
 #[test]
 fn an_applied_port_displaces_a_port_with_the_same_name() {
-    let created =
-        run(None, json!({"ports": [{"name": "http", "port": 80}, {"name": "s", "port": 443}]}), &ctx("a", 0));
+    let created = apply_with_defaults(
+        None,
+        json!({"ports": [{"name": "http", "port": 80}, {"name": "s", "port": 443}]}),
+        &ctx("a", 0),
+    );
     let created = created.unwrap();
     let other = json!({"ports": [{"name": "http", "port": 8080}]});
-    let status = run(Some(&created), other.clone(), &ctx("b", 1)).unwrap_err();
+    let status = apply_with_defaults(Some(&created), other.clone(), &ctx("b", 1)).unwrap_err();
     assert_eq!(status.code, Some(409));
     let causes = status.details.unwrap().causes.unwrap();
     let fields: Vec<_> = causes.iter().filter_map(|cause| cause.field.as_deref()).collect();
     assert!(fields.contains(&".spec.ports[port=80,protocol=\"TCP\"].name"), "{fields:?}");
 
-    let forced = run(Some(&created), other, &ApplyContext { force: true, ..ctx("b", 1) }).unwrap();
+    let forced =
+        apply_with_defaults(Some(&created), other, &ApplyContext { force: true, ..ctx("b", 1) }).unwrap();
     let names: Vec<_> = forced["spec"]["ports"]
         .as_array()
         .unwrap()
@@ -102,14 +114,19 @@ fn an_applied_port_displaces_a_port_with_the_same_name() {
 fn kubectl_can_renumber_a_port_while_migrating_to_server_side_apply() {
     let applied = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "a"},
         "spec": {"ports": [{"name": "http", "port": 80}]}});
-    let mut live = run(None, json!({"ports": [{"name": "http", "port": 80}]}), &ctx("x", 0)).unwrap();
+    let mut live =
+        apply_with_defaults(None, json!({"ports": [{"name": "http", "port": 80}]}), &ctx("x", 0)).unwrap();
     live["metadata"]["annotations"] = json!({LAST_APPLIED: applied.to_string()});
     let managed = &mut live["metadata"]["managedFields"][0];
     (managed["manager"], managed["operation"]) = ("kubectl-client-side-apply".into(), "Update".into());
     let port = &mut managed["fieldsV1"]["f:spec"]["f:ports"][r#"k:{"port":80,"protocol":"TCP"}"#];
     (port["f:protocol"], port["f:targetPort"]) = (json!({}), json!({}));
-    let moved =
-        run(Some(&live), json!({"ports": [{"name": "http", "port": 8080}]}), &ctx("kubectl", 1)).unwrap();
+    let moved = apply_with_defaults(
+        Some(&live),
+        json!({"ports": [{"name": "http", "port": 8080}]}),
+        &ctx("kubectl", 1),
+    )
+    .unwrap();
     assert_eq!(
         moved["spec"]["ports"],
         json!([{"name": "http", "port": 8080, "protocol": "TCP", "targetPort": 8080}])
@@ -119,16 +136,19 @@ fn kubectl_can_renumber_a_port_while_migrating_to_server_side_apply() {
 #[test]
 fn fields_no_longer_applied_are_removed_unless_others_own_them() {
     let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 81, "protocol": "UDP"}]);
-    let created =
-        run(None, json!({"type": "NodePort", "externalIPs": ["1.1.1.1"], "ports": ports}), &ctx("tool-a", 0))
-            .unwrap();
-    let shared = run(
+    let created = apply_with_defaults(
+        None,
+        json!({"type": "NodePort", "externalIPs": ["1.1.1.1"], "ports": ports}),
+        &ctx("tool-a", 0),
+    )
+    .unwrap();
+    let shared = apply_with_defaults(
         Some(&created),
         json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}]}),
         &ctx("tool-b", 1),
     )
     .unwrap();
-    let less = run(
+    let less = apply_with_defaults(
         Some(&shared),
         json!({"ports": [{"name": "b", "port": 81, "protocol": "UDP"}]}),
         &ctx("tool-a", 2),
@@ -137,9 +157,12 @@ fn fields_no_longer_applied_are_removed_unless_others_own_them() {
     assert_eq!(less["spec"]["type"], "NodePort");
     assert_eq!(less["spec"].get("externalIPs"), None);
     assert_eq!(less["spec"]["ports"].as_array().unwrap().len(), 2);
-    let alone =
-        run(Some(&less), json!({"ports": [{"name": "b", "port": 81, "protocol": "UDP"}]}), &ctx("tool-b", 3))
-            .unwrap();
+    let alone = apply_with_defaults(
+        Some(&less),
+        json!({"ports": [{"name": "b", "port": 81, "protocol": "UDP"}]}),
+        &ctx("tool-b", 3),
+    )
+    .unwrap();
     assert_eq!(alone["spec"]["type"], "ClusterIP");
     assert_eq!(
         alone["spec"]["ports"],
@@ -149,18 +172,23 @@ fn fields_no_longer_applied_are_removed_unless_others_own_them() {
 
 #[test]
 fn two_protocols_of_one_port_are_two_items() {
-    let created = run(None, json!({"ports": [{"name": "t", "port": 80}]}), &ctx("tool-a", 0)).unwrap();
+    let created =
+        apply_with_defaults(None, json!({"ports": [{"name": "t", "port": 80}]}), &ctx("tool-a", 0)).unwrap();
     let both = json!({"ports": [{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP"}]});
-    let created = run(Some(&created), both, &ctx("tool-a", 1)).unwrap();
+    let created = apply_with_defaults(Some(&created), both, &ctx("tool-a", 1)).unwrap();
     assert_eq!(created["spec"]["ports"].as_array().unwrap().len(), 2);
 }
 
 #[test]
 fn changing_a_field_of_another_manager_is_a_conflict() {
-    let created =
-        run(None, json!({"selector": {"x": "1"}, "ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
+    let created = apply_with_defaults(
+        None,
+        json!({"selector": {"x": "1"}, "ports": [{"port": 80}]}),
+        &ctx("tool-a", 0),
+    )
+    .unwrap();
     let other = json!({"selector": {"x": "2"}, "ports": [{"port": 80}]});
-    let status = run(Some(&created), other.clone(), &ctx("tool-b", 1)).unwrap_err();
+    let status = apply_with_defaults(Some(&created), other.clone(), &ctx("tool-b", 1)).unwrap_err();
     assert_eq!(status.code, Some(409));
     assert_eq!(
         status.message.as_deref(),
@@ -169,18 +197,23 @@ fn changing_a_field_of_another_manager_is_a_conflict() {
     let causes = status.details.unwrap().causes.unwrap();
     assert_eq!(causes[0].field.as_deref(), Some(".spec.selector"));
     assert_eq!(causes[0].reason.as_deref(), Some("FieldManagerConflict"));
-    let forced = run(Some(&created), other, &ApplyContext { force: true, ..ctx("tool-b", 1) }).unwrap();
+    let forced =
+        apply_with_defaults(Some(&created), other, &ApplyContext { force: true, ..ctx("tool-b", 1) })
+            .unwrap();
     assert_eq!(forced["spec"]["selector"], json!({"x": "2"}));
     // The previous manager no longer owns the field, and applying the current value is not a conflict.
-    let agreed =
-        run(Some(&forced), json!({"selector": {"x": "2"}, "ports": [{"port": 80}]}), &ctx("tool-a", 2))
-            .unwrap();
+    let agreed = apply_with_defaults(
+        Some(&forced),
+        json!({"selector": {"x": "2"}, "ports": [{"port": 80}]}),
+        &ctx("tool-a", 2),
+    )
+    .unwrap();
     assert_eq!(agreed["spec"], forced["spec"]);
 }
 
 #[test]
 fn several_conflicts_are_listed_by_manager() {
-    let mut created = run(
+    let mut created = apply_with_defaults(
         None,
         json!({"selector": {"x": "1"}, "ports": [{"port": 80, "targetPort": 1}]}),
         &ctx("tool-a", 0),
@@ -196,7 +229,7 @@ fn several_conflicts_are_listed_by_manager() {
     managed_fields::track_update(kind(), Some(&old), &mut created, &update);
     let other =
         json!({"type": "LoadBalancer", "selector": {"x": "2"}, "ports": [{"port": 80, "targetPort": 2}]});
-    let status = run(Some(&created), other, &ctx("tool-b", 61)).unwrap_err();
+    let status = apply_with_defaults(Some(&created), other, &ctx("tool-b", 61)).unwrap_err();
     assert_eq!(
         status.message.as_deref(),
         Some(
@@ -227,7 +260,7 @@ fn invalid_bodies_are_rejected(#[case] body: Value, #[case] message: &str) {
 #[case(json!({"ports": [{"port": 80}, {"port": 80, "protocol": "TCP"}]}), ".spec.ports: duplicate entries for key [port=80,protocol=\"TCP\"]")]
 #[case(json!({"a": 1, "b": 2}), "errors:\n  .spec.a: field not declared in schema\n  .spec.b: field not declared in schema")]
 fn fields_that_violate_the_schema_are_rejected(#[case] spec: Value, #[case] faults: &str) {
-    let status = run(None, spec, &ctx("t", 0)).unwrap_err();
+    let status = apply_with_defaults(None, spec, &ctx("t", 0)).unwrap_err();
     assert_eq!((status.code, status.reason.as_deref()), (Some(422), Some("Invalid")));
     let causes = status.details.unwrap().causes.unwrap();
     assert!(causes.iter().all(|cause| cause.field.as_deref().is_some_and(|f| f.starts_with("spec."))));
@@ -239,7 +272,7 @@ fn fields_that_violate_the_schema_are_rejected(#[case] spec: Value, #[case] faul
 
 #[test]
 fn a_fraction_in_an_integer_field_is_rejected() {
-    let status = run(None, json!({"ports": [{"port": 80.5}]}), &ctx("t", 0)).unwrap_err();
+    let status = apply_with_defaults(None, json!({"ports": [{"port": 80.5}]}), &ctx("t", 0)).unwrap_err();
     assert_eq!(status.code, Some(422));
     assert_eq!(
         status.details.as_ref().unwrap().causes.as_ref().unwrap()[0].field.as_deref(),
@@ -281,7 +314,7 @@ fn a_yaml_body_is_read() {
 fn an_untracked_object_belongs_to_before_first_apply() {
     let live = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "a", "uid": "u"},
         "spec": {"type": "NodePort", "ports": [{"port": 80, "protocol": "TCP", "targetPort": 80}]}, "status": {"loadBalancer": {}}});
-    let status = run(Some(&live), json!({"type": "ClusterIP"}), &ctx("t", 0)).unwrap_err();
+    let status = apply_with_defaults(Some(&live), json!({"type": "ClusterIP"}), &ctx("t", 0)).unwrap_err();
     assert_eq!(
         status.message.as_deref(),
         Some("Apply failed with 1 conflict: conflict with \"before-first-apply\" using v1: .spec.type")
@@ -297,8 +330,8 @@ fn kubectl_takes_over_the_fields_of_its_client_side_apply() {
         UpdateContext { manager: "kubectl-client-side-apply", subresource: None, now: Timestamp::UNIX_EPOCH };
     managed_fields::track_update(kind(), None, &mut live, &update);
     let spec = json!({"type": "ClusterIP"});
-    assert!(run(Some(&live), spec.clone(), &ctx("tool", 0)).is_err());
-    let taken = run(Some(&live), spec, &ctx("kubectl", 0)).unwrap();
+    assert!(apply_with_defaults(Some(&live), spec.clone(), &ctx("tool", 0)).is_err());
+    let taken = apply_with_defaults(Some(&live), spec, &ctx("kubectl", 0)).unwrap();
     assert_eq!(taken["spec"]["type"], "ClusterIP");
     assert!(taken["metadata"]["annotations"][LAST_APPLIED].as_str().unwrap().contains("ClusterIP"));
 }
@@ -314,8 +347,12 @@ fn kubectl_still_conflicts_with_fields_that_others_changed() {
     let old = live.clone();
     live["spec"]["externalName"] = "b".into();
     managed_fields::track_update(kind(), Some(&old), &mut live, &by("other"));
-    let status =
-        run(Some(&live), json!({"type": "ClusterIP", "externalName": "c"}), &ctx("kubectl", 0)).unwrap_err();
+    let status = apply_with_defaults(
+        Some(&live),
+        json!({"type": "ClusterIP", "externalName": "c"}),
+        &ctx("kubectl", 0),
+    )
+    .unwrap_err();
     assert_eq!(
         status.message.as_deref(),
         Some("Apply failed with 1 conflict: conflict with \"other\" using v1: .spec.externalName")
@@ -324,7 +361,7 @@ fn kubectl_still_conflicts_with_fields_that_others_changed() {
 
 #[test]
 fn a_status_apply_owns_the_status() {
-    let created = run(None, json!({"ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
+    let created = apply_with_defaults(None, json!({"ports": [{"port": 80}]}), &ctx("tool-a", 0)).unwrap();
     let body = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "a"},
         "status": {"conditions": [{"type": "Ready", "status": "True", "reason": "x", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     let ctx = ApplyContext { subresource: Some("status"), ..ctx("tool-a", 1) };
@@ -374,7 +411,7 @@ fn specs() -> impl Strategy<Value = Value> {
         })
 }
 
-fn plain(live: Option<&Value>, spec: &Value, ctx: &ApplyContext<'_>) -> Value {
+fn force_apply(live: Option<&Value>, spec: &Value, ctx: &ApplyContext<'_>) -> Value {
     let forced = ApplyContext { force: true, ..*ctx };
     apply(kind(), live, &service(spec.clone()), &forced).unwrap().value
 }
@@ -382,23 +419,23 @@ fn plain(live: Option<&Value>, spec: &Value, ctx: &ApplyContext<'_>) -> Value {
 proptest! {
     #[test]
     fn apply_is_idempotent(a in specs(), b in specs()) {
-        let live = plain(None, &a, &ctx("a", 0));
-        let once = plain(Some(&live), &b, &ctx("b", 1));
-        let twice = plain(Some(&once), &b, &ctx("b", 2));
+        let live = force_apply(None, &a, &ctx("a", 0));
+        let once = force_apply(Some(&live), &b, &ctx("b", 1));
+        let twice = force_apply(Some(&once), &b, &ctx("b", 2));
         prop_assert_eq!(once, twice);
     }
 
     #[test]
     fn with_one_manager_the_object_depends_only_on_the_last_apply(a in specs(), b in specs()) {
-        let direct = plain(None, &b, &ctx("a", 0));
-        let through = plain(Some(&plain(None, &a, &ctx("a", 0))), &b, &ctx("a", 0));
+        let direct = force_apply(None, &b, &ctx("a", 0));
+        let through = force_apply(Some(&force_apply(None, &a, &ctx("a", 0))), &b, &ctx("a", 0));
         prop_assert_eq!(managed_fields::clone_unmanaged(&direct), managed_fields::clone_unmanaged(&through));
     }
 
     #[test]
     fn an_empty_apply_removes_the_managers_entry(a in specs(), b in specs()) {
-        let live = plain(None, &a, &ctx("a", 0));
-        let both = plain(Some(&live), &b, &ctx("b", 1));
+        let live = force_apply(None, &a, &ctx("a", 0));
+        let both = force_apply(Some(&live), &b, &ctx("b", 1));
         let nothing = br#"{"apiVersion":"v1","kind":"Service","metadata":{"name":"a"}}"#;
         let back = apply(kind(), Some(&both), nothing, &ctx("b", 2)).unwrap().value;
         let managers: Vec<&Value> = back["metadata"]["managedFields"].as_array().into_iter().flatten().map(|e| &e["manager"]).collect();

@@ -30,7 +30,7 @@ fn is_atomic(ty: &Type) -> bool {
     }
 }
 
-fn is_void(value: Option<&Value>) -> bool {
+fn is_missing_or_empty(value: Option<&Value>) -> bool {
     match value {
         None | Some(Value::Null) => true,
         Some(Value::Object(map)) => map.is_empty(),
@@ -49,8 +49,8 @@ pub(super) fn merge(kind: &'static KindSchema, live: &Value, patch: &Value) -> V
     let mut out = live.clone();
     let Some(map) = out.as_object_mut() else { return patch.clone() };
     for (name, ty) in root_fields(kind.root()) {
-        if let Some(theirs) = patch.get(name) {
-            let merged = merge_value(ty, map.get(name), theirs);
+        if let Some(applied) = patch.get(name) {
+            let merged = merge_value(ty, map.get(name), applied);
             map.insert(name.to_owned(), merged);
         }
     }
@@ -58,16 +58,16 @@ pub(super) fn merge(kind: &'static KindSchema, live: &Value, patch: &Value) -> V
 }
 
 fn merge_value(ty: &Type, live: Option<&Value>, patch: &Value) -> Value {
-    if is_atomic(ty) || (is_void(live) && is_void(Some(patch))) {
+    if is_atomic(ty) || (is_missing_or_empty(live) && is_missing_or_empty(Some(patch))) {
         return patch.clone();
     }
     match (ty, live, patch) {
         (Type::List(list), _, Value::Array(items)) => {
             Value::Array(merge_list(list, live.and_then(Value::as_array).map_or(&[], Vec::as_slice), items))
         }
-        (Type::Struct(_) | Type::Map(_), _, Value::Object(theirs)) => {
+        (Type::Struct(_) | Type::Map(_), _, Value::Object(applied)) => {
             let mut out = live.and_then(Value::as_object).cloned().unwrap_or_default();
-            for (name, value) in theirs {
+            for (name, value) in applied {
                 let Some(ty) = member_type(ty, name) else { continue };
                 let merged = merge_value(ty, out.get(name), value);
                 out.insert(name.clone(), merged);
@@ -96,19 +96,19 @@ fn merge_list(list: &ListType, live: &[Value], patch: &[Value]) -> Vec<Value> {
     let mut out = Vec::with_capacity(live.len().max(patch.len()));
     let (mut l, mut p) = (0, 0);
     loop {
-        let (ours, theirs) = (live_keys.get(l), patch_keys.get(p));
-        match (ours, theirs) {
+        let (live_key, applied_key) = (live_keys.get(l), patch_keys.get(p));
+        match (live_key, applied_key) {
             (None, None) => return out,
-            (Some(ours), Some(theirs)) if ours == theirs => {
-                out.extend(patch.get(p).map(|item| merged(theirs, item)));
-                done.insert(theirs);
+            (Some(live_key), Some(applied_key)) if live_key == applied_key => {
+                out.extend(patch.get(p).map(|item| merged(applied_key, item)));
+                done.insert(applied_key);
                 (l, p) = (l + 1, p + 1);
                 shared.next();
                 continue;
             }
-            (Some(ours), Some(_))
-                if patch_at.contains_key(ours.as_str())
-                    && shared.peek().is_some_and(|next| *next != ours) =>
+            (Some(live_key), Some(_))
+                if patch_at.contains_key(live_key.as_str())
+                    && shared.peek().is_some_and(|next| *next != live_key) =>
             {
                 // The patch has this item at a different position.
                 l += 1;
@@ -116,21 +116,21 @@ fn merge_list(list: &ListType, live: &[Value], patch: &[Value]) -> Vec<Value> {
             }
             _ => {}
         }
-        if let Some(ours) = ours {
-            if !patch_at.contains_key(ours.as_str()) {
+        if let Some(live_key) = live_key {
+            if !patch_at.contains_key(live_key.as_str()) {
                 out.extend(live.get(l).cloned());
                 l += 1;
                 continue;
             }
-            if done.contains(ours.as_str()) {
+            if done.contains(live_key.as_str()) {
                 l += 1;
             }
         }
-        if let (Some(theirs), Some(item)) = (theirs, patch.get(p)) {
-            out.push(merged(theirs, item));
-            done.insert(theirs);
+        if let (Some(applied_key), Some(item)) = (applied_key, patch.get(p)) {
+            out.push(merged(applied_key, item));
+            done.insert(applied_key);
             p += 1;
-            if shared.peek() == Some(&theirs) {
+            if shared.peek() == Some(&applied_key) {
                 shared.next();
             }
         }
@@ -156,12 +156,13 @@ pub(super) fn field_set(kind: &'static KindSchema, object: &Value) -> FieldSet {
     out
 }
 
-/// `named` is true if the value is a struct field, and false if it is a map value or a list item.
-fn field_node(ty: &Type, value: &Value, named: bool) -> Node {
+/// `is_struct_field` is true if the value is a struct field, and false if it is a map value or a list item.
+fn field_node(ty: &Type, value: &Value, is_struct_field: bool) -> Node {
     if is_atomic(ty) {
         return Node::leaf();
     }
-    let mut node = Node { member: !named || matches!(value, Value::Null), children: FieldSet::new() };
+    let mut node =
+        Node { member: !is_struct_field || matches!(value, Value::Null), children: FieldSet::new() };
     match (ty, value) {
         (Type::List(list), Value::Array(items)) => {
             for item in items {
@@ -170,10 +171,10 @@ fn field_node(ty: &Type, value: &Value, named: bool) -> Node {
         }
         (_, Value::Object(map)) => {
             node.member |= map.is_empty();
-            let named = matches!(ty, Type::Struct(_));
+            let is_struct_field = matches!(ty, Type::Struct(_));
             for (name, value) in map {
                 if let Some(ty) = member_type(ty, name) {
-                    field_node(ty, value, named).put(&mut node.children, format!("f:{name}"));
+                    field_node(ty, value, is_struct_field).put(&mut node.children, format!("f:{name}"));
                 }
             }
         }
@@ -193,15 +194,16 @@ pub(super) fn with_named_fields(kind: &'static KindSchema, set: &FieldSet) -> Fi
     out
 }
 
-fn with_named(ty: Option<&Type>, value: &Value, named: bool) -> Node {
-    let mut node = Node { member: named || set::is_member(value), children: FieldSet::new() };
+fn with_named(ty: Option<&Type>, value: &Value, is_struct_field: bool) -> Node {
+    let mut node = Node { member: is_struct_field || set::is_member(value), children: FieldSet::new() };
     for (element, value) in set::children(value) {
-        let (inner, named) = match (ty, element.strip_prefix("f:")) {
+        let (inner, is_struct_field) = match (ty, element.strip_prefix("f:")) {
             (Some(ty), Some(name)) => (member_type(ty, name), matches!(ty, Type::Struct(_))),
             (Some(Type::List(list)), None) => (Some(&list.item), false),
             _ => (None, false),
         };
-        with_named(inner, value, named && inner.is_some()).put(&mut node.children, element.as_str());
+        with_named(inner, value, is_struct_field && inner.is_some())
+            .put(&mut node.children, element.as_str());
     }
     node
 }

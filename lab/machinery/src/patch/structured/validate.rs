@@ -21,7 +21,7 @@ pub(in crate::patch) fn validate(
 ) -> Result<(), Vec<PatchFieldError>> {
     let mut faults = TypeErrors::default();
     for (name, value) in object.as_object().into_iter().flatten() {
-        let path = At { above: None, part: Part::Member(name) };
+        let path = FieldPath { parent: None, part: Part::Member(name) };
         match kind.root().field(name) {
             Some((_, field)) => check(&field.ty, value, &path, &mut faults),
             None => faults.push(&path, INVALID, UNDECLARED),
@@ -54,8 +54,8 @@ pub(in crate::patch) fn joined(faults: &[PatchFieldError]) -> String {
 const MAX_ERRORS: usize = 100;
 
 /// The path of the value that is being checked. It is formatted only for an error, because most values are valid.
-struct At<'a> {
-    above: Option<&'a At<'a>>,
+struct FieldPath<'a> {
+    parent: Option<&'a FieldPath<'a>>,
     part: Part<'a>,
 }
 
@@ -66,17 +66,17 @@ enum Part<'a> {
     Item(&'a str),
 }
 
-impl<'a> At<'a> {
-    fn below(&'a self, part: Part<'a>) -> At<'a> {
-        At { above: Some(self), part }
+impl<'a> FieldPath<'a> {
+    fn child(&'a self, part: Part<'a>) -> FieldPath<'a> {
+        FieldPath { parent: Some(self), part }
     }
 
     fn text(&self) -> String {
-        let above = self.above.map_or_else(String::new, At::text);
+        let parent = self.parent.map_or_else(String::new, FieldPath::text);
         match self.part {
-            Part::Member(name) => format!("{above}.{}", cut(name)),
-            Part::Index(at) => format!("{above}[{at}]"),
-            Part::Item(text) => format!("{above}{text}"),
+            Part::Member(name) => format!("{parent}.{}", cut(name)),
+            Part::Index(at) => format!("{parent}[{at}]"),
+            Part::Item(text) => format!("{parent}{text}"),
         }
     }
 }
@@ -85,7 +85,7 @@ impl<'a> At<'a> {
 struct TypeErrors(Vec<PatchFieldError>);
 
 impl TypeErrors {
-    fn push(&mut self, path: &At<'_>, reason: &'static str, detail: &str) {
+    fn push(&mut self, path: &FieldPath<'_>, reason: &'static str, detail: &str) {
         match self.0.len() {
             ..MAX_ERRORS => {
                 let field = path.text();
@@ -101,7 +101,7 @@ impl TypeErrors {
     }
 }
 
-fn check(ty: &Type, value: &Value, path: &At<'_>, faults: &mut TypeErrors) {
+fn check(ty: &Type, value: &Value, path: &FieldPath<'_>, faults: &mut TypeErrors) {
     if value.is_null() {
         return;
     }
@@ -118,7 +118,7 @@ fn check(ty: &Type, value: &Value, path: &At<'_>, faults: &mut TypeErrors) {
         (Type::Struct(_), Value::Object(map)) => {
             let Some(strukt) = ty.as_struct() else { return };
             for (name, value) in map {
-                let path = path.below(Part::Member(name));
+                let path = path.child(Part::Member(name));
                 match strukt.field(name) {
                     Some((_, field)) => check(&field.ty, value, &path, faults),
                     None => faults.push(&path, INVALID, UNDECLARED),
@@ -127,7 +127,7 @@ fn check(ty: &Type, value: &Value, path: &At<'_>, faults: &mut TypeErrors) {
         }
         (Type::Map(map), Value::Object(entries)) => {
             for (name, value) in entries {
-                check(&map.value, value, &path.below(Part::Member(name)), faults);
+                check(&map.value, value, &path.child(Part::Member(name)), faults);
             }
         }
         (Type::Struct(_) | Type::Map(_), _) => {
@@ -182,14 +182,14 @@ fn go_syntax(value: &Value) -> String {
     }
 }
 
-fn check_items(list: &ListType, items: &[Value], path: &At<'_>, faults: &mut TypeErrors) {
+fn check_items(list: &ListType, items: &[Value], path: &FieldPath<'_>, faults: &mut TypeErrors) {
     let mut seen = HashSet::new();
     for (at, item) in items.iter().enumerate() {
         if list.kind == ListKind::Atomic {
-            check(&list.item, item, &path.below(Part::Index(at)), faults);
+            check(&list.item, item, &path.child(Part::Index(at)), faults);
             continue;
         }
-        if let Some(fault) = unkeyed(list, item) {
+        if let Some(fault) = missing_key_error(list, item) {
             faults.push(path, TYPE, &format!("element {at}: {fault}"));
             continue;
         }
@@ -198,12 +198,12 @@ fn check_items(list: &ListType, items: &[Value], path: &At<'_>, faults: &mut Typ
         if !seen.insert(element) {
             faults.push(path, DUPLICATE, &format!("duplicate entries for key {text}"));
         }
-        check(&list.item, item, &path.below(Part::Item(&text)), faults);
+        check(&list.item, item, &path.child(Part::Item(&text)), faults);
     }
 }
 
 /// Returns the reason why an item has no key, or `None` if it has one.
-fn unkeyed(list: &ListType, item: &Value) -> Option<String> {
+fn missing_key_error(list: &ListType, item: &Value) -> Option<String> {
     match (&list.kind, item) {
         (ListKind::Map(keys), Value::Object(map)) => {
             let strukt = list.item.as_struct()?;

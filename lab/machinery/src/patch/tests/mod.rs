@@ -23,7 +23,7 @@ fn live(ports: Value) -> Value {
     })
 }
 
-fn two() -> Value {
+fn two_ports() -> Value {
     json!([{"name": "a", "protocol": "TCP", "port": 80, "targetPort": 80}, {"name": "b", "protocol": "TCP", "port": 81, "targetPort": 81}])
 }
 
@@ -64,7 +64,7 @@ fn strategic_ports(ports: Value, body: Value) -> Value {
     json!({"ports": [{"port": 80, "name": null}, {"port": 85, "name": null}]}),
     json!([{"protocol": "TCP", "port": 80, "targetPort": 80}, {"port": 85}, {"name": "b", "protocol": "TCP", "port": 81, "targetPort": 81}]))]
 fn strategic_lists(#[case] body: Value, #[case] ports: Value) {
-    assert_eq!(strategic_ports(two(), body), ports);
+    assert_eq!(strategic_ports(two_ports(), body), ports);
 }
 
 #[rstest]
@@ -80,7 +80,7 @@ fn strategic_lists(#[case] body: Value, #[case] ports: Value) {
 #[case(json!({"kind": "Pod", "apiVersion": "v2"}), "/kind", json!("Service"))]
 #[case(json!({"kind": null, "apiVersion": null}), "/apiVersion", json!("v1"))]
 fn strategic_maps_and_sets(#[case] body: Value, #[case] pointer: &str, #[case] expected: Value) {
-    let value = run(&live(two()), PatchForm::Strategic, &body).unwrap();
+    let value = run(&live(two_ports()), PatchForm::Strategic, &body).unwrap();
     assert_eq!(value.pointer(pointer).cloned().unwrap_or_default(), expected);
 }
 
@@ -96,7 +96,7 @@ fn strategic_maps_and_sets(#[case] body: Value, #[case] pointer: &str, #[case] e
 #[case(json!({"spec": {"colour": "red"}}), 422, " \"\" is invalid: patch: Invalid value: \"map[spec:map[colour:red]]\": strict decoding error: unknown field \"spec.colour\"")]
 #[case(json!([]), 400, "json: cannot unmarshal array into Go value of type map[string]interface {}")]
 fn invalid_strategic_patches_are_rejected(#[case] body: Value, #[case] code: i32, #[case] message: &str) {
-    let status = run(&live(two()), PatchForm::Strategic, &body).unwrap_err();
+    let status = run(&live(two_ports()), PatchForm::Strategic, &body).unwrap_err();
     assert_eq!((status.code, status.message.as_deref()), (Some(code), Some(message)));
 }
 
@@ -104,7 +104,7 @@ fn invalid_strategic_patches_are_rejected(#[case] body: Value, #[case] code: i32
 #[case(json!({"spec": {"$setElementOrder": [{}]}}), "invalid patch format of setElementOrder list")]
 #[case(json!({"$deleteFromPrimitiveList": ["x"]}), "invalid patch format of primitive list")]
 fn list_directives_without_a_field_name_are_rejected(#[case] body: Value, #[case] message: &str) {
-    let status = run(&live(two()), PatchForm::Strategic, &body).unwrap_err();
+    let status = run(&live(two_ports()), PatchForm::Strategic, &body).unwrap_err();
     assert_eq!((status.code, status.message.as_deref()), (Some(400), Some(message)));
 }
 
@@ -114,7 +114,7 @@ fn list_directives_without_a_field_name_are_rejected(#[case] body: Value, #[case
 #[case(PatchForm::Merge, format!("{{\"x\":{}{}}}", "[".repeat(2000), "]".repeat(2000)))]
 #[case(PatchForm::Strategic, format!("{{\"x\":{}1{}}}", "{\"a\":".repeat(2000), "}".repeat(2000)))]
 fn a_deeply_nested_patch_is_rejected(#[case] form: PatchForm, #[case] body: String) {
-    let status = patch(kind(), &live(two()), form, body.as_bytes(), FieldValidation::Warn).unwrap_err();
+    let status = patch(kind(), &live(two_ports()), form, body.as_bytes(), FieldValidation::Warn).unwrap_err();
     assert_eq!(status.code, Some(400));
     assert!(status.message.unwrap().ends_with("exceeded max depth of 127"));
 }
@@ -123,7 +123,7 @@ fn a_deeply_nested_patch_is_rejected(#[case] form: PatchForm, #[case] body: Stri
 fn invalid_utf8_is_replaced() {
     let body = b"{\"spec\":{\"selector\":{\"x\":\"\xff\"}}}";
     for form in [PatchForm::Merge, PatchForm::Strategic] {
-        let patched = patch(kind(), &live(two()), form, body, FieldValidation::Warn).unwrap().value;
+        let patched = patch(kind(), &live(two_ports()), form, body, FieldValidation::Warn).unwrap().value;
         assert_eq!(patched["spec"]["selector"]["x"], "\u{fffd}");
     }
 }
@@ -140,7 +140,7 @@ fn invalid_utf8_is_replaced() {
 #[case(json!({"metadata": {"$deleteFromPrimitiveList/finalizers": [1]}}), "metadata.finalizers")]
 #[case(json!({"spec": {"$deleteFromPrimitiveList/ports": ["x"]}}), "spec.ports")]
 fn strategic_patch_errors_name_the_field(#[case] body: Value, #[case] field: &str) {
-    let status = run(&live(two()), PatchForm::Strategic, &body).unwrap_err();
+    let status = run(&live(two_ports()), PatchForm::Strategic, &body).unwrap_err();
     assert_eq!((status.code, status.reason.as_deref()), (Some(422), Some("Invalid")));
     let causes = status.details.unwrap().causes.unwrap();
     assert_eq!(causes[0].field.as_deref().unwrap_or_default(), field);
@@ -158,14 +158,15 @@ fn strategic_patch_errors_name_the_field(#[case] body: Value, #[case] field: &st
 #[case(json!({"op": "remove"}), Err(400))]
 #[case(json!(["x"]), Err(400))]
 fn json_patches(#[case] body: Value, #[case] expected: Result<Value, i32>) {
-    let result = run(&live(two()), PatchForm::Json, &body).map(|v| v["spec"]["selector"].clone());
+    let result = run(&live(two_ports()), PatchForm::Json, &body).map(|v| v["spec"]["selector"].clone());
     assert_eq!(result.map_err(|s| s.code.unwrap()), expected);
 }
 
 #[test]
-fn a_failed_json_patch_has_no_details_like_upstream() {
+fn a_failed_json_patch_returns_empty_details_as_upstream_does() {
     let status =
-        run(&live(two()), PatchForm::Json, &json!([{"op": "remove", "path": "/spec/missing"}])).unwrap_err();
+        run(&live(two_ports()), PatchForm::Json, &json!([{"op": "remove", "path": "/spec/missing"}]))
+            .unwrap_err();
     assert_eq!(status.reason.as_deref(), Some("Invalid"));
     assert_eq!(status.details, Some(StatusDetails::default()));
 }
@@ -189,7 +190,7 @@ fn a_failed_json_patch_has_no_details_like_upstream() {
 )]
 #[case("[", Err("error decoding patch: unexpected end of JSON input"))]
 fn json_patches_are_read_strictly(#[case] body: &str, #[case] expected: Result<Vec<&str>, &str>) {
-    let result = patch(kind(), &live(two()), PatchForm::Json, body.as_bytes(), FieldValidation::Warn);
+    let result = patch(kind(), &live(two_ports()), PatchForm::Json, body.as_bytes(), FieldValidation::Warn);
     match expected {
         Ok(warnings) => assert_eq!(result.unwrap().warnings, warnings),
         Err(message) => assert_eq!(result.unwrap_err().message.as_deref(), Some(message)),
@@ -199,7 +200,7 @@ fn json_patches_are_read_strictly(#[case] body: &str, #[case] expected: Result<V
 #[test]
 fn too_many_operations_are_rejected() {
     let operations = vec![json!({"op": "test", "path": "/kind", "value": "Service"}); 10_001];
-    let status = run(&live(two()), PatchForm::Json, &json!(operations)).unwrap_err();
+    let status = run(&live(two_ports()), PatchForm::Json, &json!(operations)).unwrap_err();
     assert_eq!(status.code, Some(413));
     assert_eq!(
         status.message.as_deref(),
@@ -217,7 +218,7 @@ fn too_many_operations_are_rejected() {
 #[case("{", Err("error decoding patch: unexpected end of JSON input"))]
 #[case("null", Err("Invalid JSON Patch"))]
 fn merge_patches(#[case] body: &str, #[case] expected: Result<Vec<&str>, &str>) {
-    let result = patch(kind(), &live(two()), PatchForm::Merge, body.as_bytes(), FieldValidation::Warn);
+    let result = patch(kind(), &live(two_ports()), PatchForm::Merge, body.as_bytes(), FieldValidation::Warn);
     match expected {
         Ok(warnings) => assert_eq!(result.unwrap().warnings, warnings),
         Err(message) => assert_eq!(result.unwrap_err().message.as_deref(), Some(message)),

@@ -11,15 +11,15 @@ fn udp() -> Value {
 }
 
 /// Returns the metadata with the last-applied annotation that `kubectl apply` sends.
-fn applied(ports: &Value) -> Value {
+fn last_applied_metadata(ports: &Value) -> Value {
     let object = json!({"apiVersion": "v1", "kind": "Service", "spec": {"ports": ports}});
     json!({"annotations": {"kubectl.kubernetes.io/last-applied-configuration": object.to_string()}})
 }
 
-fn ports(ours: Value, spec: Value, wanted: Option<Value>) -> Value {
-    let metadata = wanted.map_or(json!({}), |wanted| applied(&wanted));
+fn patched_ports(existing: Value, spec: Value, wanted: Option<Value>) -> Value {
+    let metadata = wanted.map_or(json!({}), |wanted| last_applied_metadata(&wanted));
     let body = json!({"metadata": metadata, "spec": spec});
-    run(&live(ours), PatchForm::Strategic, &body).unwrap()["spec"]["ports"].clone()
+    run(&live(existing), PatchForm::Strategic, &body).unwrap()["spec"]["ports"].clone()
 }
 
 #[rstest]
@@ -28,7 +28,7 @@ fn ports(ours: Value, spec: Value, wanted: Option<Value>) -> Value {
 fn the_second_protocol_is_added(#[case] wanted: Option<Value>) {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"name": "u", "port": 80, "protocol": "UDP"}]});
-    let got = ports(json!([tcp()]), spec, wanted);
+    let got = patched_ports(json!([tcp()]), spec, wanted);
     assert_eq!(got, json!([tcp(), {"name": "u", "port": 80, "protocol": "UDP"}]));
 }
 
@@ -38,14 +38,14 @@ fn a_tcp_port_is_added_alongside_a_udp_port() {
         json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}], "ports": [{"name": "t", "port": 80}]});
     let wanted = json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP"}]);
     let expected = json!([{"name": "t", "port": 80, "protocol": "TCP"}, udp()]);
-    assert_eq!(ports(json!([udp()]), spec, Some(wanted)), expected);
+    assert_eq!(patched_ports(json!([udp()]), spec, Some(wanted)), expected);
 }
 
 #[test]
 fn a_patch_without_an_order_adds_a_port_of_another_name_and_protocol() {
-    let got = ports(json!([tcp()]), json!({"ports": [udp()]}), None);
+    let got = patched_ports(json!([tcp()]), json!({"ports": [udp()]}), None);
     assert_eq!(got, json!([udp(), tcp()]));
-    let both = ports(json!([tcp()]), json!({"ports": [tcp(), udp()]}), None);
+    let both = patched_ports(json!([tcp()]), json!({"ports": [tcp(), udp()]}), None);
     assert_eq!(both, json!([tcp(), udp()]));
 }
 
@@ -56,14 +56,14 @@ fn a_patch_without_an_order_adds_a_port_of_another_name_and_protocol() {
 fn a_duplicate_port_is_not_merged(#[case] wanted: Option<Value>) {
     let spec =
         json!({"ports": [{"name": "t", "port": 80}, {"name": "again", "port": 80, "protocol": "TCP"}]});
-    let got = ports(json!([tcp()]), spec, wanted);
+    let got = patched_ports(json!([tcp()]), spec, wanted);
     let names: Vec<&Value> = got.as_array().unwrap().iter().map(|port| &port["name"]).collect();
     assert_eq!(names, ["t", "again"]);
 }
 
 #[test]
 fn an_entry_with_a_protocol_changes_only_that_port() {
-    let got = ports(
+    let got = patched_ports(
         json!([tcp(), udp()]),
         json!({"ports": [{"port": 80, "protocol": "UDP", "targetPort": 8080}]}),
         None,
@@ -78,7 +78,7 @@ fn an_entry_with_a_protocol_changes_only_that_port() {
 #[case::udp(json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP", "targetPort": 1}]), 1)]
 fn a_change_without_a_protocol_follows_the_applied_configuration(#[case] wanted: Value, #[case] at: usize) {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}], "ports": [{"port": 80, "targetPort": 1}]});
-    let got = ports(json!([tcp(), udp()]), spec, Some(wanted));
+    let got = patched_ports(json!([tcp(), udp()]), spec, Some(wanted));
     let mut expected = json!([tcp(), udp()]);
     expected[at]["targetPort"] = 1.into();
     assert_eq!(got, expected);
@@ -89,18 +89,18 @@ fn a_change_without_a_protocol_follows_the_applied_configuration(#[case] wanted:
 #[case::tcp(json!([{"name": "u", "port": 80, "protocol": "UDP"}]), json!([udp()]))]
 fn one_of_two_protocols_is_deleted(#[case] wanted: Value, #[case] expected: Value) {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}], "ports": [{"$patch": "delete", "port": 80}]});
-    assert_eq!(ports(json!([tcp(), udp()]), spec, Some(wanted)), expected);
+    assert_eq!(patched_ports(json!([tcp(), udp()]), spec, Some(wanted)), expected);
 }
 
 #[test]
 fn a_delete_removes_all_protocols_unless_it_names_one() {
-    let all = ports(
+    let all = patched_ports(
         json!([tcp(), udp(), {"name": "x", "port": 1}]),
         json!({"ports": [{"$patch": "delete", "port": 80}]}),
         None,
     );
     assert_eq!(all, json!([{"name": "x", "port": 1}]));
-    let one = ports(
+    let one = patched_ports(
         json!([tcp(), udp()]),
         json!({"ports": [{"$patch": "delete", "port": 80, "protocol": "TCP"}]}),
         None,
@@ -111,7 +111,8 @@ fn a_delete_removes_all_protocols_unless_it_names_one() {
 #[test]
 fn the_protocol_of_a_single_port_changes_in_place() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}], "ports": [{"port": 80, "protocol": "UDP"}]});
-    let got = ports(json!([tcp()]), spec, Some(json!([{"name": "t", "port": 80, "protocol": "UDP"}])));
+    let got =
+        patched_ports(json!([tcp()]), spec, Some(json!([{"name": "t", "port": 80, "protocol": "UDP"}])));
     assert_eq!(got, json!([{"name": "t", "protocol": "UDP", "port": 80, "targetPort": 80}]));
 }
 
@@ -119,20 +120,20 @@ fn the_protocol_of_a_single_port_changes_in_place() {
 fn ports_with_distinct_numbers_are_merged_by_number() {
     let https = json!({"name": "s", "protocol": "TCP", "port": 443, "targetPort": 443});
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 443}], "ports": [{"port": 80, "targetPort": 8080}]});
-    let got = ports(json!([tcp(), https]), spec, None);
+    let got = patched_ports(json!([tcp(), https]), spec, None);
     assert_eq!(got, json!([{"name": "t", "protocol": "TCP", "port": 80, "targetPort": 8080}, https]));
 }
 
 #[test]
 fn a_field_is_removed_from_the_port_that_had_it() {
-    let mut ours = live(json!([tcp(), {"name": "u", "protocol": "UDP", "port": 80, "targetPort": 5353}]));
+    let mut existing = live(json!([tcp(), {"name": "u", "protocol": "UDP", "port": 80, "targetPort": 5353}]));
     let before =
         json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP", "targetPort": 5353}]);
-    ours["metadata"]["annotations"] = applied(&before)["annotations"].clone();
+    existing["metadata"]["annotations"] = last_applied_metadata(&before)["annotations"].clone();
     let wanted = json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP"}]);
-    let body = json!({"metadata": applied(&wanted), "spec": {"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
+    let body = json!({"metadata": last_applied_metadata(&wanted), "spec": {"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"port": 80, "targetPort": null}]}});
-    let got = run(&ours, PatchForm::Strategic, &body).unwrap();
+    let got = run(&existing, PatchForm::Strategic, &body).unwrap();
     assert_eq!(got["spec"]["ports"], json!([tcp(), {"name": "u", "protocol": "UDP", "port": 80}]));
 }
 
@@ -142,7 +143,7 @@ fn entries_of_one_number_may_come_in_any_order() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"name": "u", "port": 80, "protocol": "UDP"}, {"name": "t", "port": 80}]});
     let wanted = json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP"}]);
-    let got = ports(json!([tcp()]), spec, Some(wanted));
+    let got = patched_ports(json!([tcp()]), spec, Some(wanted));
     assert_eq!(got, json!([tcp(), {"name": "u", "port": 80, "protocol": "UDP"}]));
 }
 
@@ -150,7 +151,7 @@ fn entries_of_one_number_may_come_in_any_order() {
 fn entries_that_contradict_the_order_list_are_rejected() {
     let body = json!({"spec": {"$setElementOrder/ports": [{"port": 80}, {"port": 81}],
         "ports": [{"port": 81, "name": "x"}, {"port": 80, "name": "y"}]}});
-    let status = run(&live(two()), PatchForm::Strategic, &body).unwrap_err();
+    let status = run(&live(two_ports()), PatchForm::Strategic, &body).unwrap_err();
     assert_eq!(
         status.message.as_deref(),
         Some(
@@ -173,12 +174,12 @@ fn entries_that_contradict_the_order_list_are_rejected() {
     json!([{"name": "u", "port": 53, "protocol": "UDP"}])
 )]
 #[case::nothing_is_sent(json!({}), json!([tcp()]))]
-fn the_applied_ports_override_the_patch_that_kubectl_computed(#[case] spec: Value, #[case] ours: Value) {
+fn the_applied_ports_override_the_patch_that_kubectl_computed(#[case] spec: Value, #[case] existing: Value) {
     let wanted = json!([{"name": "t", "port": 80, "nodePort": 30080},
         {"name": "u", "port": 80, "protocol": "UDP", "nodePort": 30080}]);
-    let mut live = live(ours.clone());
-    live["metadata"]["annotations"] = applied(&ours)["annotations"].clone();
-    let body = json!({"metadata": applied(&wanted), "spec": spec});
+    let mut live = live(existing.clone());
+    live["metadata"]["annotations"] = last_applied_metadata(&existing)["annotations"].clone();
+    let body = json!({"metadata": last_applied_metadata(&wanted), "spec": spec});
     let got = run(&live, PatchForm::Strategic, &body).unwrap();
     let summary = |port: &Value| (port["name"].clone(), port["protocol"].clone(), port["nodePort"].clone());
     let summary: Vec<_> = got["spec"]["ports"].as_array().unwrap().iter().map(summary).collect();
@@ -189,7 +190,7 @@ fn the_applied_ports_override_the_patch_that_kubectl_computed(#[case] spec: Valu
 fn two_changes_without_a_protocol_apply_to_two_ports() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"nodePort": 30080, "port": 80}, {"nodePort": 30080, "port": 80}]});
-    let got = ports(json!([udp(), tcp()]), spec, None);
+    let got = patched_ports(json!([udp(), tcp()]), spec, None);
     let (mut u, mut t) = (udp(), tcp());
     (u["nodePort"], t["nodePort"]) = (30080.into(), 30080.into());
     assert_eq!(got, json!([u, t]));
@@ -200,7 +201,7 @@ fn two_changes_without_a_protocol_apply_to_two_ports() {
 fn two_computed_changes_apply_in_reverse_order() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"targetPort": 2, "port": 80}, {"targetPort": 1, "port": 80}]});
-    let got = ports(json!([udp(), tcp()]), spec, None);
+    let got = patched_ports(json!([udp(), tcp()]), spec, None);
     assert_eq!((&got[0]["targetPort"], &got[1]["targetPort"]), (&json!(1), &json!(2)), "{got}");
 }
 
@@ -212,13 +213,13 @@ fn two_computed_changes_apply_in_reverse_order() {
 #[case::udp_added(json!([tcp()]), json!([{"port": 80}, {"port": 80}]),
     json!([{"name": "u", "port": 80, "protocol": "UDP"}, tcp()]), json!([tcp(), udp()]))]
 fn kubectl_edit_adds_and_removes_the_intended_protocol(
-    #[case] ours: Value,
+    #[case] existing: Value,
     #[case] order: Value,
     #[case] entries: Value,
     #[case] expected: Value,
 ) {
     let spec = json!({"$setElementOrder/ports": order, "ports": entries});
-    assert_eq!(ports(ours, spec, None), expected);
+    assert_eq!(patched_ports(existing, spec, None), expected);
 }
 
 #[rstest]
@@ -226,7 +227,7 @@ fn kubectl_edit_adds_and_removes_the_intended_protocol(
 #[case(json!({"name": "again", "port": 80}))]
 fn an_edit_that_adds_a_duplicate_port_is_not_merged(#[case] entry: Value) {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}], "ports": [entry]});
-    let got = ports(json!([tcp()]), spec, None);
+    let got = patched_ports(json!([tcp()]), spec, None);
     assert_eq!(got.as_array().unwrap().len(), 2, "{got}");
 }
 
@@ -248,11 +249,12 @@ fn a_change_that_could_refer_to_several_ports_is_rejected() {
 
 #[test]
 fn ports_that_another_client_added_are_kept() {
-    let ours = json!([tcp(), udp()]);
-    let mut live = live(ours);
-    live["metadata"]["annotations"] = applied(&json!([{"name": "t", "port": 80}]))["annotations"].clone();
+    let existing = json!([tcp(), udp()]);
+    let mut live = live(existing);
+    live["metadata"]["annotations"] =
+        last_applied_metadata(&json!([{"name": "t", "port": 80}]))["annotations"].clone();
     let wanted = json!([{"name": "t", "port": 80, "targetPort": 8080}]);
-    let body = json!({"metadata": applied(&wanted), "spec": {"$setElementOrder/ports": [{"port": 80}],
+    let body = json!({"metadata": last_applied_metadata(&wanted), "spec": {"$setElementOrder/ports": [{"port": 80}],
         "ports": [{"port": 80, "targetPort": 8080}]}});
     let got = run(&live, PatchForm::Strategic, &body).unwrap();
     let mut changed = tcp();
@@ -264,5 +266,5 @@ fn ports_that_another_client_added_are_kept() {
 fn two_protocols_of_one_port_can_be_reordered() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}]});
     let wanted = json!([{"name": "u", "port": 80, "protocol": "UDP"}, {"name": "t", "port": 80}]);
-    assert_eq!(ports(json!([tcp(), udp()]), spec, Some(wanted)), json!([udp(), tcp()]));
+    assert_eq!(patched_ports(json!([tcp(), udp()]), spec, Some(wanted)), json!([udp(), tcp()]));
 }
