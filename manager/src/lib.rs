@@ -61,10 +61,10 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     #[cfg(target_os = "linux")]
     match arguments.first().and_then(|program| std::path::Path::new(program).file_name()?.to_str()) {
-        Some(agnhost::NAME) => return in_a_pod(agnhost::run, &arguments[1..]),
-        Some(init::NAME) => return in_a_pod(init::run, &arguments[1..]),
-        Some(nslookup::NAME) => return in_a_pod(nslookup::run, &arguments[1..]),
-        Some(wget::NAME) => return in_a_pod(wget::run, &arguments[1..]),
+        Some(agnhost::NAME) => return run_pod_tool(agnhost::run, &arguments[1..]),
+        Some(init::NAME) => return run_pod_tool(init::run, &arguments[1..]),
+        Some(nslookup::NAME) => return run_pod_tool(nslookup::run, &arguments[1..]),
+        Some(wget::NAME) => return run_pod_tool(wget::run, &arguments[1..]),
         _ => {}
     }
     open_files::raise_limit();
@@ -105,14 +105,14 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
             let _ = error.print();
             ExitCode::from(BAD_USAGE)
         }
-        Err(error) => complain(&args::usage_error(&error, &command, &arguments), BAD_USAGE),
+        Err(error) => print_error(&args::usage_error(&error, &command, &arguments), BAD_USAGE),
     }
 }
 
 /// Runs one of the tools that this binary provides in the lab's pods, where it is invoked under that tool's name.
 #[allow(clippy::print_stdout, clippy::print_stderr)]
 #[cfg(target_os = "linux")]
-fn in_a_pod(run: fn(&[String]) -> Result<String, String>, words: &[OsString]) -> ExitCode {
+fn run_pod_tool(run: fn(&[String]) -> Result<String, String>, words: &[OsString]) -> ExitCode {
     let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     match run(&words) {
         Ok(text) => {
@@ -131,7 +131,7 @@ fn run_to_completion<E: std::fmt::Display>(
     command: impl Future<Output = Result<bool, E>>,
     on_error: u8,
 ) -> ExitCode {
-    run_and_report(command, |error| complain(error, on_error))
+    run_and_report(command, |error| print_error(error, on_error))
 }
 
 /// Like [`run_to_completion`], but passes an error's message to `report`.
@@ -151,25 +151,25 @@ fn run_and_report<E: std::fmt::Display>(
 fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
     let runtime = match runtime(&cli.command) {
         Ok(runtime) => runtime,
-        Err(error) => return complain(&format!("cannot start threads: {error}"), FAILED),
+        Err(error) => return print_error(&format!("cannot start threads: {error}"), FAILED),
     };
     let is_diff = matches!(cli.command, args::Command::Diff(_));
     let has_structured_log =
         cli.command.logging().is_some_and(|logging| logging.log_format != args::LogFormat::Text);
-    let ended = runtime.block_on(cmd::run_with(cli.command, flags));
+    let outcome = runtime.block_on(cmd::run_with(cli.command, flags));
     runtime.shutdown_timeout(EXIT_TIMEOUT);
     // As with diff(1), status 1 means that there are differences, and status 2 means an error.
-    let failed = match &ended {
+    let failure_status = match &outcome {
         Err(cmd::CommandError::Differences(_)) => FAILED,
         _ if is_diff => BAD_USAGE,
         _ => FAILED,
     };
-    match ended {
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if has_structured_log || (!is_diff && error.stops_a_component()) => {
-            log_fatal(&error.to_string(), failed)
+            log_fatal(&error.to_string(), failure_status)
         }
-        Err(error) => complain(&error.to_string(), failed),
+        Err(error) => print_error(&error.to_string(), failure_status),
     }
 }
 
@@ -192,7 +192,7 @@ fn runtime(command: &args::Command) -> std::io::Result<tokio::runtime::Runtime> 
 
 /// Prints a fatal error in one line. Further lines that some libraries add, such as an excerpt of a file, are omitted.
 #[allow(clippy::print_stderr)]
-fn complain(text: &str, code: u8) -> ExitCode {
+fn print_error(text: &str, code: u8) -> ExitCode {
     eprintln!("error: {}", first_line(text));
     ExitCode::from(code)
 }
@@ -200,7 +200,7 @@ fn complain(text: &str, code: u8) -> ExitCode {
 /// Reports a fatal error as the log's last line, so that it has a time and the log's format. Prints it if logging is off.
 fn log_fatal(text: &str, code: u8) -> ExitCode {
     if !tracing::event_enabled!(tracing::Level::ERROR) {
-        return complain(text, code);
+        return print_error(text, code);
     }
     tracing::error!("{}", first_line(text));
     ExitCode::from(code)

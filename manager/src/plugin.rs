@@ -58,21 +58,22 @@ impl CalledAs {
 pub(crate) fn complete(words: Vec<OsString>) -> String {
     let words: Vec<OsString> = std::iter::once(OsString::from(NAME)).chain(words).collect();
     let last = words.len() - 1;
-    let here = std::env::current_dir().ok();
-    let found = clap_complete::engine::complete(&mut Program::command(), words, last.max(1), here.as_deref());
+    let working_dir = std::env::current_dir().ok();
+    let found =
+        clap_complete::engine::complete(&mut Program::command(), words, last.max(1), working_dir.as_deref());
     let mut out = String::new();
-    let mut then = NO_FILES;
+    let mut directive = NO_FILES;
     for candidate in found.unwrap_or_default().iter().filter(|candidate| !candidate.is_hide_set()) {
         let value = candidate.get_value().to_string_lossy();
         if value.ends_with('/') {
-            then |= NO_SPACE;
+            directive |= NO_SPACE;
         }
         let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
         let help = help.lines().next().unwrap_or_default();
         // Writing to a string does not fail.
         let _ = if help.is_empty() { writeln!(out, "{value}") } else { writeln!(out, "{value}\t{help}") };
     }
-    let _ = writeln!(out, ":{then}");
+    let _ = writeln!(out, ":{directive}");
     out
 }
 

@@ -14,7 +14,7 @@ use rstest::rstest;
 use rustix::process::{Pid, Signal, kill_process};
 use service_controller_manager::args::reference;
 
-fn call(arguments: &[&str]) -> (Option<i32>, String, String) {
+fn run_binary(arguments: &[&str]) -> (Option<i32>, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_service-controller-manager"));
     let output = command.args(arguments).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -59,7 +59,7 @@ fn call(arguments: &[&str]) -> (Option<i32>, String, String) {
 #[case(&["check", "-k", "src"], "src: no kustomization found")]
 #[case(&["check", "--kubeconfig", "missing"], "kubeconfig missing: No such file")]
 fn invalid_flags_are_rejected_in_one_line(#[case] arguments: &[&str], #[case] part: &str) {
-    let (code, out, err) = call(arguments);
+    let (code, out, err) = run_binary(arguments);
     assert_eq!(code, Some(2), "{err}");
     assert_eq!(out, "");
     assert_eq!(err.lines().count(), 1, "{err}");
@@ -71,16 +71,16 @@ fn invalid_flags_are_rejected_in_one_line(#[case] arguments: &[&str], #[case] pa
 #[case(&["lab", "--zones", "a,b"], "--zones requires --nodes or --demo")]
 #[case(&["run", "--leader-elect-lease-duration", "1s"], "--leader-elect-lease-duration must be longer")]
 fn inconsistent_flags_are_rejected_in_one_line(#[case] arguments: &[&str], #[case] part: &str) {
-    let (code, out, err) = call(arguments);
+    let (code, out, err) = run_binary(arguments);
     assert_eq!((code, out.as_str()), (Some(1), ""), "{err}");
     assert_eq!(err.lines().count(), 1, "{err}");
     assert!(err.starts_with("error: ") && err.contains(part), "{err}");
 }
 
-/// Polls `of` for up to a minute, and returns the first value that it produces.
-fn soon<T>(mut of: impl FnMut() -> Option<T>) -> Option<T> {
+/// Polls `attempt` for up to a minute, and returns the first value that it produces.
+fn poll_until_some<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
     (0..3000).find_map(|_| {
-        let found = of();
+        let found = attempt();
         if found.is_none() {
             sleep(Duration::from_millis(20));
         }
@@ -91,9 +91,10 @@ fn soon<T>(mut of: impl FnMut() -> Option<T>) -> Option<T> {
 #[test]
 fn sigterm_stops_a_process_whose_credential_plugin_hangs() {
     let dir = tempfile::tempdir().unwrap();
-    let (login, go, file) = (dir.path().join("login"), dir.path().join("go"), dir.path().join("kubeconfig"));
+    let (login, fifo, file) =
+        (dir.path().join("login"), dir.path().join("go"), dir.path().join("kubeconfig"));
     // The credential plugin blocks until something is written to the FIFO.
-    std::fs::write(&login, format!("#!/bin/sh\nmkfifo {0}\nexec cat {0}\n", go.display())).unwrap();
+    std::fs::write(&login, format!("#!/bin/sh\nmkfifo {0}\nexec cat {0}\n", fifo.display())).unwrap();
     std::fs::set_permissions(&login, std::fs::Permissions::from_mode(0o700)).unwrap();
     let text = r#"{"current-context": "c", "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}], "users": [{"name": "u", "user": {"exec":
@@ -105,15 +106,15 @@ fn sigterm_stops_a_process_whose_credential_plugin_hangs() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let begun = soon(|| go.exists().then_some(()));
+    let begun = poll_until_some(|| fifo.exists().then_some(()));
     kill_process(Pid::from_child(&run), Signal::TERM).unwrap();
-    let ended: Option<ExitStatus> = soon(|| run.try_wait().unwrap());
+    let ended: Option<ExitStatus> = poll_until_some(|| run.try_wait().unwrap());
     if ended.is_none() {
         run.kill().unwrap();
         run.wait().unwrap();
     }
     if begun.is_some() {
-        std::fs::write(&go, "").unwrap();
+        std::fs::write(&fifo, "").unwrap();
     }
     assert!(begun.is_some() && ended.is_some_and(|status| status.success()), "{begun:?} {ended:?}");
 }
@@ -121,7 +122,7 @@ fn sigterm_stops_a_process_whose_credential_plugin_hangs() {
 #[test]
 fn help_and_version_go_to_standard_output() {
     for arguments in [&["--help"][..], &["lab", "--help"], &["run", "--help"], &["--version"]] {
-        let (code, out, err) = call(arguments);
+        let (code, out, err) = run_binary(arguments);
         assert_eq!((code, err.as_str()), (Some(0), ""));
         assert!(out.contains("service-controller-manager"));
     }
@@ -133,13 +134,13 @@ fn the_version_is_the_last_word_and_follows_the_commit() {
     let commit = option_env!("SCM_COMMIT").or(service_commit::checked_out!()).map(str::trim);
     let commit = commit.filter(|commit| !commit.is_empty()).map(|commit| format!("(commit {commit}) "));
     let expected = format!("service-controller-manager {}{version}\n", commit.unwrap_or_default());
-    assert_eq!(call(&["--version"]).1, expected);
-    assert_eq!(call(&["-V"]).1, format!("service-controller-manager {version}\n"));
+    assert_eq!(run_binary(&["--version"]).1, expected);
+    assert_eq!(run_binary(&["-V"]).1, format!("service-controller-manager {version}\n"));
 }
 
 #[test]
-fn no_arguments_list_the_commands() {
-    let (code, _, err) = call(&[]);
+fn running_without_arguments_lists_the_commands() {
+    let (code, _, err) = run_binary(&[]);
     assert!(code == Some(2) && err.contains("Commands:"), "{err}");
 }
 
@@ -149,9 +150,9 @@ fn the_reference_page_is_current() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&page, reference()).unwrap();
     }
-    let kept = std::fs::read_to_string(&page).unwrap();
+    let committed = std::fs::read_to_string(&page).unwrap();
     assert!(
-        kept == reference(),
+        committed == reference(),
         "docs/cli.md is not current: UPDATE_DOCS=1 cargo test -p service-controller-manager --test cli"
     );
 }
@@ -161,7 +162,7 @@ fn the_reference_page_is_current() {
 #[case("zsh", "#compdef service-controller-manager")]
 #[case("fish", "complete -c service-controller-manager")]
 fn completion_scripts_are_generated_for_each_shell(#[case] shell: &str, #[case] part: &str) {
-    let (code, out, err) = call(&["completion", shell]);
+    let (code, out, err) = run_binary(&["completion", shell]);
     assert_eq!((code, err.as_str()), (Some(0), ""));
     assert!(out.contains(part) && out.contains("service-cluster-ip-range"), "{out}");
 }
@@ -170,7 +171,7 @@ fn completion_scripts_are_generated_for_each_shell(#[case] shell: &str, #[case] 
 fn every_command_has_a_manual_page() {
     let dir = tempfile::tempdir().unwrap();
     let pages = dir.path().join("new");
-    let (code, _, err) = call(&["man", "--dir", pages.to_str().unwrap()]);
+    let (code, _, err) = run_binary(&["man", "--dir", pages.to_str().unwrap()]);
     assert_eq!(code, Some(0), "{err}");
     for command in ["-lab", "-run", "-diff", "-proxy", "-ranges", "-webhook", "-completion", "-man", ""] {
         let page =
@@ -178,12 +179,12 @@ fn every_command_has_a_manual_page() {
         assert!(page.contains(".SH NAME") && page.contains(".SH SYNOPSIS"), "{command}: {page}");
     }
     std::fs::write(dir.path().join("file"), "").unwrap();
-    let (code, _, err) = call(&["man", "--dir", dir.path().join("file").to_str().unwrap()]);
+    let (code, _, err) = run_binary(&["man", "--dir", dir.path().join("file").to_str().unwrap()]);
     assert!(code == Some(1) && err.starts_with("error: cannot write manual pages to"), "{err}");
 }
 
 /// Calls the binary by another name.
-fn call_as(name: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
+fn run_binary_as(name: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
     let dir = tempfile::tempdir().unwrap();
     let link = dir.path().join(name);
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_service-controller-manager"), &link).unwrap();
@@ -194,8 +195,8 @@ fn call_as(name: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
 
 #[test]
 fn the_binary_acts_as_a_kubectl_plugin_under_the_plugin_name() {
-    let (code, out, _) = call_as("kubectl-svcplane", &["ranges", "--help"]);
+    let (code, out, _) = run_binary_as("kubectl-svcplane", &["ranges", "--help"]);
     assert!(code == Some(0) && out.contains("Usage: kubectl svcplane ranges"), "{out}");
-    let (code, out, _) = call_as("kubectl_complete-svcplane", &["ranges", "--output", "j"]);
+    let (code, out, _) = run_binary_as("kubectl_complete-svcplane", &["ranges", "--output", "j"]);
     assert_eq!((code, out.lines().collect::<Vec<_>>()), (Some(0), vec!["json\tOne JSON object", ":4"]));
 }

@@ -20,24 +20,24 @@ pub(super) struct AddedFormat {
     name: &'static str,
     help: &'static str,
     /// The existing variant that is stored in the public `output` field when this format is requested.
-    released: &'static str,
+    stored_as: &'static str,
 }
 
 pub(super) const YAML: AddedFormat =
-    AddedFormat { name: "yaml", help: "The same as json, in YAML", released: "json" };
+    AddedFormat { name: "yaml", help: "The same as json, in YAML", stored_as: "json" };
 pub(super) const WIDE: AddedFormat =
-    AddedFormat { name: "wide", help: "Text with every field, such as timings and IDs", released: "text" };
+    AddedFormat { name: "wide", help: "Text with every field, such as timings and IDs", stored_as: "text" };
 
 /// Makes `-o`, whose field has the type `T`, accept more formats.
 pub(super) fn add_formats<T: ValueEnum + Send + Sync + 'static>(
     command: Command,
     added: &'static [AddedFormat],
 ) -> Command {
-    let released = T::value_variants().iter().filter_map(T::to_possible_value);
-    let values = released.chain(added.iter().map(|format| PossibleValue::new(format.name).help(format.help)));
+    let existing = T::value_variants().iter().filter_map(T::to_possible_value);
+    let values = existing.chain(added.iter().map(|format| PossibleValue::new(format.name).help(format.help)));
     let parser = PossibleValuesParser::new(values).try_map(move |name| {
         let format = added.iter().find(|format| format.name == name);
-        T::from_str(format.map_or(name.as_str(), |format| format.released), false)
+        T::from_str(format.map_or(name.as_str(), |format| format.stored_as), false)
     });
     command.mut_arg(ID, |flag| flag.value_parser(parser))
 }

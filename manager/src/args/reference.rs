@@ -20,12 +20,12 @@ pub fn reference() -> String {
     let mut root = Program::command();
     root.build();
     for command in root.get_subcommands().filter(|command| command.get_name() != "help") {
-        section(&mut page, command);
+        write_section(&mut page, command);
     }
     page
 }
 
-fn section(page: &mut String, command: &Command) {
+fn write_section(page: &mut String, command: &Command) {
     // Writing to a string does not fail.
     let _ = writeln!(page, "\n## `service-controller-manager {}`\n", command.get_name());
     if let Some(about) = command.get_about() {
@@ -33,21 +33,21 @@ fn section(page: &mut String, command: &Command) {
     }
     page.push_str("| Flag | Default | Variable | Description |\n| --- | --- | --- | --- |\n");
     for flag in command.get_arguments().filter(|flag| flag.get_id() != "help" && flag.get_id() != "version") {
-        row(page, flag);
+        write_row(page, flag);
     }
     if let Some(examples) = command.get_after_help() {
         let _ = writeln!(page, "\n```text\n{examples}\n```");
     }
 }
 
-fn row(page: &mut String, flag: &Arg) {
+fn write_row(page: &mut String, flag: &Arg) {
     let takes_value = flag.get_action().takes_values();
     let names = flag.get_value_names().filter(|_| takes_value).unwrap_or_default();
-    let called =
+    let usage =
         [flag.get_short().map(|short| format!("-{short}")), flag.get_long().map(|long| format!("--{long}"))];
-    let called: Vec<String> = called.into_iter().flatten().collect();
-    let called = [called.join(", "), names.join(" ")];
-    let called: Vec<&str> = called.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
+    let usage: Vec<String> = usage.into_iter().flatten().collect();
+    let usage = [usage.join(", "), names.join(" ")];
+    let usage: Vec<&str> = usage.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
     let defaults: Vec<String> = flag
         .get_default_values()
         .iter()
@@ -69,7 +69,7 @@ fn row(page: &mut String, flag: &Arg) {
     let _ = writeln!(
         page,
         "| `{}` | {} | {} | {} |",
-        called.join(" "),
+        usage.join(" "),
         defaults.join(" "),
         if env.is_empty() { env } else { format!("`{env}`") },
         help.replace('|', "\\|")

@@ -74,11 +74,11 @@ pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<Strin
     let mut invalid = Vec::new();
     for flag in join_values(words) {
         match run.try_get_matches_from_mut(["run", flag.as_str()]).map_err(|error| error.kind()) {
-            Ok(_) | Err(ErrorKind::MissingRequiredArgument) => keep(&mut kept, flag, &run),
-            Err(ErrorKind::UnknownArgument) if is_inapplicable(name(&flag), &run) => {
-                inapplicable.push(format!("'{}'", name(&flag)));
+            Ok(_) | Err(ErrorKind::MissingRequiredArgument) => add_or_merge(&mut kept, flag, &run),
+            Err(ErrorKind::UnknownArgument) if is_inapplicable(flag_name(&flag), &run) => {
+                inapplicable.push(format!("'{}'", flag_name(&flag)));
             }
-            Err(_) => invalid.push(format!("'{}'", name(&flag))),
+            Err(_) => invalid.push(format!("'{}'", flag_name(&flag))),
         }
     }
 
@@ -103,7 +103,7 @@ pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<Strin
             replaced.join(", ")
         ));
     }
-    if words.iter().any(|word| name(word) == "--use-service-account-credentials") {
+    if words.iter().any(|word| flag_name(word) == "--use-service-account-credentials") {
         parts.push(
             "all controllers act as the kubeconfig's user, usually system:kube-controller-manager, so bind the roles of \
              manifests/rbac.yaml to that user".to_owned(),
@@ -117,8 +117,8 @@ pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<Strin
 /// Changes `flags` so that the command can run on the same node as the kube-controller-manager that they were copied from.
 /// Returns the quoted names of the flags that it removed or replaced.
 fn separate_from_upstream(flags: &mut Vec<String>) -> Vec<String> {
-    let selection: Option<ControllerSelection> = value(flags, "--controllers");
-    let given_port: Option<u16> = value(flags, "--secure-port");
+    let selection: Option<ControllerSelection> = flag_value(flags, "--controllers");
+    let given_port: Option<u16> = flag_value(flags, "--secure-port");
     if selection.is_some_and(|selection| selection.enables_extension()) {
         // The command was written for this program.
         if given_port.is_none() {
@@ -127,15 +127,15 @@ fn separate_from_upstream(flags: &mut Vec<String>) -> Vec<String> {
         return Vec::new();
     }
 
-    let removed = flags.extract_if(.., |flag| FLAGS_NOT_TO_COPY.contains(&name(flag)));
-    let removed = removed.map(|flag| format!("'{}'", name(&flag))).collect();
+    let removed = flags.extract_if(.., |flag| FLAGS_NOT_TO_COPY.contains(&flag_name(flag)));
+    let removed = removed.map(|flag| format!("'{}'", flag_name(&flag))).collect();
     let port = if given_port == Some(SUGGESTED_PORT) { SUGGESTED_PORT + 1 } else { SUGGESTED_PORT };
     flags.push(format!("--controllers={}", Controller::ENDPOINTS.map(Controller::name).join(",")));
     flags.push(format!("--secure-port={port}"));
     removed
 }
 
-fn value<T: FromStr>(flags: &[String], name: &str) -> Option<T> {
+fn flag_value<T: FromStr>(flags: &[String], name: &str) -> Option<T> {
     flags.iter().find_map(|flag| flag.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
 }
 
@@ -153,7 +153,7 @@ fn join_values(words: &[&str]) -> Vec<String> {
     flags
 }
 
-fn name(flag: &str) -> &str {
+fn flag_name(flag: &str) -> &str {
     if flag.starts_with("-v") { "--v" } else { flag.split_once('=').map_or(flag, |(name, _)| name) }
 }
 
@@ -172,13 +172,13 @@ fn is_inapplicable(flag: &str, run: &Command) -> bool {
 
 /// Adds `flag` to `kept`. kube-controller-manager allows a flag to be repeated: the values of a list flag are joined, and for any other
 /// flag the last value wins.
-fn keep(kept: &mut Vec<String>, flag: String, run: &Command) {
-    let long = name(&flag).strip_prefix("--");
+fn add_or_merge(kept: &mut Vec<String>, flag: String, run: &Command) {
+    let long = flag_name(&flag).strip_prefix("--");
     let is_list = long == Some("controllers")
         || run
             .get_arguments()
             .any(|known| known.get_long() == long && matches!(known.get_action(), ArgAction::Append));
-    let Some(earlier) = kept.iter_mut().find(|earlier| name(earlier) == name(&flag)) else {
+    let Some(earlier) = kept.iter_mut().find(|earlier| flag_name(earlier) == flag_name(&flag)) else {
         kept.push(flag);
         return;
     };
@@ -212,7 +212,7 @@ mod tests {
         let (_, command) = message.split_once("; use: ").unwrap();
         Program::try_parse_from(command.replace('\'', "").split(' ')).unwrap();
         for flag in given.split(' ').filter(|word| word.starts_with("--")) {
-            assert!(message.contains(name(flag)), "{flag} is dropped silently: {message}");
+            assert!(message.contains(flag_name(flag)), "{flag} is dropped silently: {message}");
         }
         command.strip_prefix("scm run ").unwrap().to_owned()
     }
@@ -229,12 +229,15 @@ mod tests {
     #[case("--profiling --secure-port=10270", 10271)]
     #[case("--concurrent-resourceclaim-syncs=5", 10270)]
     #[case("--controller-shutdown-timeout=5s", 10270)]
-    fn upstream_keeps_its_controllers_its_port_and_its_lease(#[case] given: &str, #[case] port: u16) {
+    fn the_suggestion_does_not_copy_the_upstream_controllers_port_or_lease(
+        #[case] given: &str,
+        #[case] port: u16,
+    ) {
         assert_eq!(suggestion(given), format!("{ENDPOINTS} --secure-port={port}"));
     }
 
     #[test]
-    fn a_command_for_our_own_controllers_keeps_them() {
+    fn the_suggestion_keeps_a_selection_of_controllers_that_only_this_program_has() {
         assert_eq!(
             suggestion(
                 "--controllers=* --profiling --controllers service-pool --leader-elect-resource-name=pools"

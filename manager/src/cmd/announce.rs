@@ -74,14 +74,14 @@ async fn connect_and_serve(
     let metrics = Arc::new(RwLock::new(registry));
     let access = Arc::new(Access::new(client.clone(), authorization_always_allow_paths));
     for port in ports {
-        let shown = Shown {
+        let admin_state = Shown {
             readiness: settings.readiness.clone(),
             metrics: Arc::clone(&metrics),
             verbosity: verbosity.clone(),
             access: Arc::clone(&access),
             page: None,
         };
-        tokio::spawn(port.serve(shown, tokio_util::sync::CancellationToken::new()));
+        tokio::spawn(port.serve(admin_state, tokio_util::sync::CancellationToken::new()));
     }
     tokio::spawn(certificate.keep_fresh());
     Ok(client)

@@ -13,7 +13,7 @@ use crate::args::{Controller, ControllerSelection, OptionalFlags, RepairMode, Sy
 /// The settings from the flags that all three commands have.
 pub(super) fn settings(sync: &SyncArgs, selection: &ControllerSelection) -> Settings {
     Settings {
-        controllers: selection.enabled().filter_map(in_set).collect(),
+        controllers: selection.enabled().filter_map(runtime_controller).collect(),
         max_endpoints_per_slice: sync.max_endpoints_per_slice.get().into(),
         mirroring_max_endpoints_per_subset: sync.mirroring_max_endpoints_per_subset.get().into(),
         concurrent_service_endpoint_syncs: sync.concurrent_service_endpoint_syncs.get().into(),
@@ -30,7 +30,7 @@ pub(super) fn settings(sync: &SyncArgs, selection: &ControllerSelection) -> Sett
 }
 
 /// Converts a controller to its counterpart in the runtime, if kube-controller-manager has this controller too.
-const fn in_set(controller: Controller) -> Option<controller::Controller> {
+const fn runtime_controller(controller: Controller) -> Option<controller::Controller> {
     match controller {
         Controller::EndpointSlice => Some(controller::Controller::Slices),
         Controller::Endpoints => Some(controller::Controller::Endpoints),
@@ -95,7 +95,7 @@ pub(super) const fn repair(mode: RepairMode) -> allocation::Repair {
 
 /// Builds the set of all enabled controllers. `is_enabled` decides about the optional controllers, which have a [`ControllerId`] but no
 /// `Controller` variant.
-pub(super) fn set(
+pub(super) fn build_set(
     settings: Settings,
     ledger: allocation::Settings,
     is_enabled: impl Fn(ControllerId) -> bool,
@@ -126,13 +126,13 @@ pub(super) fn set(
 /// Logs the controllers of this process. Warns if `--controllers` seems to have been copied from kube-controller-manager.
 pub(super) fn log_enabled(set: &ControllerSet, selection: &ControllerSelection) {
     let enabled =
-        selection.enabled().filter(|&one| in_set(one).is_some() || ledger_controller(one).is_some());
+        selection.enabled().filter(|&id| runtime_controller(id).is_some() || ledger_controller(id).is_some());
     let mut names: Vec<&str> = enabled.map(Controller::name).collect();
     names.extend(set.load_balancer.as_ref().map(|_| ControllerId::LoadBalancer.name()));
     names.extend(set.health.as_ref().map(|_| ControllerId::EndpointHealth.name()));
     tracing::info!(controllers = names.join(","), "enabled controllers");
 
-    let publishes_endpoints = Controller::ENDPOINTS.into_iter().any(|one| selection.enables(one));
+    let publishes_endpoints = Controller::ENDPOINTS.into_iter().any(|id| selection.enables(id));
     if !publishes_endpoints && !selection.enables_extension() && !selection.names(Controller::ServiceCidr) {
         tracing::warn!(
             "--controllers enables no endpoint controller, so this process publishes no endpoints; \

@@ -63,16 +63,16 @@ pub(super) async fn run(
     let token = args.settings()?.token;
     controllers::warn_of_foreign_controllers(&args.controllers.selection);
     let shutdown = shutdown::on_signal_or_hangup().map_err(CommandError::Signals)?;
-    let place = KubeconfigPlace::choose(&args)?;
+    let location = KubeconfigLocation::choose(&args)?;
     let requested_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
-    let bound = server::build(config(&args, token, place.file.clone())).await?;
+    let bound = server::build(config(&args, token, location.file.clone())).await?;
     let simulated_nodes = resumed_nodes(&args, &bound).unwrap_or(requested_nodes);
     let node_count = simulated_nodes.len();
     let has_load_balancers = is_enabled(&args, ControllerId::LoadBalancer);
     if has_load_balancers || args.controllers.selection.has_star() {
         install_pool_definition(client(&bound)).await;
     }
-    warn_of_idle_kinds(&args, node_count, &bound.api().registry);
+    warn_of_inactive_kinds(&args, node_count, &bound.api().registry);
     let network = if args.network {
         let command: Vec<String> =
             args.proxy_command.iter().flat_map(|line| line.split_whitespace()).map(str::to_owned).collect();
@@ -87,26 +87,26 @@ pub(super) async fn run(
     let (api, client) = (bound.api(), client(&bound));
     let page = page(&args, &bound, client.clone(), reconciles.clone(), shutdown.clone());
     bound.serve_beside(page::ROOT, page.router());
-    announce(&args, node_count, &bound, &place.file, &page);
+    print_connection_info(&args, node_count, &bound, &location.file, &page);
     // A link can be used only once, so the demo prints a new one at its end.
     let demo_link = args.demo.then(|| page.link(&bound.url(), bound.token().reveal()));
     let prober = network.as_ref().map(lab_network::Network::prober);
-    let networked = network.map(|network| {
-        network.announce();
+    let network_task = network.map(|network| {
+        network.print_access_info();
         bound.serve_pods(network.pods());
         tokio::spawn(network.run(
-            reachable(bound.address()),
+            connect_address(bound.address()),
             client.clone(),
-            place.file.clone(),
+            location.file.clone(),
             shutdown.clone(),
         ))
     });
-    let serving = tokio::spawn(bound.run(shutdown.clone()));
-    let simulating =
+    let server_task = tokio::spawn(bound.run(shutdown.clone()));
+    let simulator_task =
         tokio::spawn(simulator::run(Arc::clone(&api), simulated_nodes, prober, shutdown.clone()));
     let controllers_task = tokio::spawn(run_controllers(&args, optional, client.clone(), shutdown.clone()));
     if let Some(link) = demo_link {
-        let access = Access { kubeconfig: &place.file, nodes: node_count };
+        let access = Access { kubeconfig: &location.file, nodes: node_count };
         // The demo's Service has no load balancer class, so a controller that is limited to a class leaves it pending.
         let load_balancers =
             match (has_load_balancers && optional.load_balancer.class().is_none(), args.network) {
@@ -124,7 +124,7 @@ pub(super) async fn run(
         controllers_task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     shutdown.cancel();
     // The server stops only on the shutdown signal. A panic in one of these tasks terminates the process.
-    for task in [Some(serving), Some(simulating), networked].into_iter().flatten() {
+    for task in [Some(server_task), Some(simulator_task), network_task].into_iter().flatten() {
         task.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     }
     api.store.close()?;
@@ -141,7 +141,7 @@ fn is_enabled(args: &LabArgs, controller: ControllerId) -> bool {
 
 /// Makes the API server warn about objects that this lab stores but does not act on. Each warning names the flag that makes the lab act on
 /// them.
-fn warn_of_idle_kinds(args: &LabArgs, node_count: usize, registry: &registry::Registry) {
+fn warn_of_inactive_kinds(args: &LabArgs, node_count: usize, registry: &registry::Registry) {
     if node_count == 0 {
         for (group, resource) in WORKLOADS {
             let warning = "this lab has no nodes, so workloads get no pods; start it with --nodes 3";
@@ -171,14 +171,14 @@ async fn install_pool_definition(client: Client) {
     }
 }
 
-/// Returns the address at which local programs reach a server that listens on `listens`.
-pub(super) fn reachable(listens: SocketAddr) -> SocketAddr {
-    let ip = match listens.ip() {
+/// Returns the address at which local programs reach a server that listens on `listen_address`.
+pub(super) fn connect_address(listen_address: SocketAddr) -> SocketAddr {
+    let ip = match listen_address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
         ip => ip,
     };
-    SocketAddr::new(ip, listens.port())
+    SocketAddr::new(ip, listen_address.port())
 }
 
 /// Creates an in-process client that calls the server's router directly, without a port or TLS.
@@ -209,9 +209,9 @@ fn page(
         shutdown,
     };
     let authority = Arc::new(page::TokenAuthority(bound.token().clone()));
-    let explains = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
+    let explainer = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
     let limits = page::slice_limits(&args.sync);
-    Page::with_slice_limits(client, authority, Some(Arc::new(explains)), reconciles, settings, limits)
+    Page::with_slice_limits(client, authority, Some(Arc::new(explainer)), reconciles, settings, limits)
 }
 
 /// Returns a future that runs the enabled controllers of the Service control plane until the server shuts down.
@@ -227,8 +227,13 @@ fn run_controllers(
     let (ports, sharing) = (args.service_node_port_range, args.node_port_sharing.into());
     let mut ledger = controllers::ledger_settings(&args.controllers.selection, ports, sharing, &settings);
     ledger.controllers.extend(lab_ledger_controllers(args));
-    let set =
-        controllers::set(settings, ledger, |id| is_enabled(args, id), optional, &mut Registry::default());
+    let set = controllers::build_set(
+        settings,
+        ledger,
+        |id| is_enabled(args, id),
+        optional,
+        &mut Registry::default(),
+    );
     Box::pin(set.run(client, shutdown))
 }
 
@@ -310,7 +315,7 @@ fn ranges(args: &LabArgs) -> Vec<IpNet> {
 }
 
 /// Prints how to reach the server. This is the command's output, not its log.
-fn announce(args: &LabArgs, node_count: usize, bound: &Bound, kubeconfig: &Path, page: &Page) {
+fn print_connection_info(args: &LabArgs, node_count: usize, bound: &Bound, kubeconfig: &Path, page: &Page) {
     println!("The API server listens on {}.", bound.url());
     if bound.address().ip().is_unspecified() {
         println!("{}", remote_access_hint(&bound.addresses_of_machine(), bound.address().port()));
@@ -320,7 +325,7 @@ fn announce(args: &LabArgs, node_count: usize, bound: &Bound, kubeconfig: &Path,
     if node_count == 0 {
         println!("This lab has no nodes, so workloads get no pods. Add --nodes 3, or try --demo.");
     }
-    if !args.demo && Controller::ENDPOINTS.into_iter().all(|one| args.controllers.selection.enables(one)) {
+    if !args.demo && Controller::ENDPOINTS.into_iter().all(|each| args.controllers.selection.enables(each)) {
         let disabled = Controller::ENDPOINTS.map(Controller::name).join(",-");
         println!(
             "This lab publishes endpoints itself. To leave that to `run`, add --controllers='*,-{disabled}'."
@@ -344,12 +349,12 @@ fn remote_access_hint(known: &[SocketAddr], port: u16) -> String {
 }
 
 /// The location of the kubeconfig. If the file is in a temporary directory, dropping this value removes that directory.
-struct KubeconfigPlace {
+struct KubeconfigLocation {
     file: PathBuf,
     _temporary: Option<PrivateDirectory>,
 }
 
-impl KubeconfigPlace {
+impl KubeconfigLocation {
     fn choose(args: &LabArgs) -> Result<Self, CommandError> {
         if let Some(file) = &args.kubeconfig_out {
             return Ok(Self { file: file.clone(), _temporary: None });
@@ -357,9 +362,9 @@ impl KubeconfigPlace {
         if let Some(dir) = &args.data_dir {
             return Ok(Self { file: dir.join(KUBECONFIG), _temporary: None });
         }
-        let within = std::env::temp_dir();
-        private_directory::remove_abandoned(&within);
-        let dir = PrivateDirectory::new(&within).map_err(CommandError::TemporaryDirectory)?;
+        let parent_dir = std::env::temp_dir();
+        private_directory::remove_abandoned(&parent_dir);
+        let dir = PrivateDirectory::new(&parent_dir).map_err(CommandError::TemporaryDirectory)?;
         Ok(Self { file: dir.path().join(KUBECONFIG), _temporary: Some(dir) })
     }
 }
@@ -371,7 +376,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         lab: LabArgs,
     }
@@ -383,7 +388,7 @@ mod tests {
     #[case::without("*,-service-allocation-controller", false)]
     fn the_allocation_controller_follows_the_controllers_flag(#[case] selection: &str, #[case] runs: bool) {
         let line = ["lab", "--allocation=reconcile", "--controllers", selection];
-        let ledger = lab_ledger_controllers(&Line::parse_from(line).lab);
+        let ledger = lab_ledger_controllers(&CommandLine::parse_from(line).lab);
         assert_eq!(ledger.contains(&controller::Controller::Allocation), runs);
     }
 
@@ -394,13 +399,13 @@ mod tests {
     #[case("lab --demo --controllers=*,-load-balancer-controller", false)]
     #[case("lab --demo --controllers=none", false)]
     fn load_balancer_controller_runs_by_name_or_in_the_demo(#[case] line: &str, #[case] runs: bool) {
-        let args = Line::parse_from(line.split(' ')).lab;
+        let args = CommandLine::parse_from(line.split(' ')).lab;
         assert_eq!(is_enabled(&args, ControllerId::LoadBalancer), runs);
         assert!(!is_enabled(&args, ControllerId::EndpointHealth));
     }
 
     #[test]
-    fn a_server_on_all_addresses_lists_the_known_ones() {
+    fn the_remote_access_hint_lists_the_detected_addresses() {
         let known = ["192.0.2.7:6443".parse().unwrap(), "[2001:db8::7]:6443".parse().unwrap()];
         let hint = remote_access_hint(&known, 6443);
         assert!(

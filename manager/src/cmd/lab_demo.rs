@@ -94,6 +94,10 @@ impl From<CapturedLine> for Line {
 
 /// How to run this program from another terminal: by its name if it was found on `PATH`, and otherwise by its path.
 fn program() -> String {
-    let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    if called.components().count() > 1 { demo::shell_path(&called) } else { called.display().to_string() }
+    let invoked_as = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    if invoked_as.components().count() > 1 {
+        demo::shell_path(&invoked_as)
+    } else {
+        invoked_as.display().to_string()
+    }
 }

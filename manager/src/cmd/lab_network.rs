@@ -20,7 +20,7 @@ use service_nodeproxy::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::node_proxy::{self, NodeRules, Running};
+use super::node_proxy::{self, ProxyLauncher, RunningComponent};
 use crate::args::LoadBalancerFlags;
 
 /// The listen addresses of a node's proxy. All proxies can use the same ports, because each runs in its own network namespace.
@@ -29,8 +29,8 @@ const METRICS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4A
 const SYNC_PERIOD: Duration = Duration::from_secs(30);
 
 /// The namespace and name of the ConfigMap that shows the proxies' configuration.
-const SYSTEM: &str = "kube-system";
-const PROXY: &str = "kube-proxy";
+const CONFIG_MAP_NAMESPACE: &str = "kube-system";
+const CONFIG_MAP_NAME: &str = "kube-proxy";
 
 /// The lab's network, after it has been created.
 pub(super) struct Network {
@@ -85,7 +85,7 @@ pub(super) async fn create(
 
 impl Network {
     /// Prints how to reach the network. This is the command's output, not its log.
-    pub(super) fn announce(&self) {
+    pub(super) fn print_access_info(&self) {
         let machine: Vec<_> = self.fabric.machine_addresses().iter().map(ToString::to_string).collect();
         println!(
             "This host is {} on the node network and can reach node ports and cluster IPs.",
@@ -118,7 +118,7 @@ impl Network {
         kubeconfig: PathBuf,
         shutdown: CancellationToken,
     ) {
-        let _reached = self.fabric.pass_on_to(api_server);
+        let _api_forwarder = self.fabric.pass_on_to(api_server);
         if let Err(error) = self.publish_configuration() {
             tracing::warn!(%error, "failed to publish the kube-proxy ConfigMap");
         }
@@ -130,24 +130,24 @@ impl Network {
                     Err(error) => tracing::error!(node, %error, "the node's announcer failed"),
                 }
             }
-            let rules = NodeRules { settings: self.settings(&node), node: node.clone(), namespace };
+            let launcher = ProxyLauncher { settings: self.settings(&node), node: node.clone(), namespace };
             let started = if self.command.is_empty() {
-                rules.start(client.clone(), shutdown.clone())
+                launcher.start(client.clone(), shutdown.clone())
             } else {
-                rules.start_program(&self.command, &kubeconfig, shutdown.clone())
+                launcher.start_program(&self.command, &kubeconfig, shutdown.clone())
             };
             match started {
                 Ok(proxy) => running.push(proxy),
                 Err(error) => tracing::error!(node, %error, "the node's proxy failed"),
             }
         }
-        let followed = service_lab_network::follow(&self.fabric, &self.pods, shutdown.clone()).await;
-        if let Err(error) = followed {
+        let pod_networking = service_lab_network::follow(&self.fabric, &self.pods, shutdown.clone()).await;
+        if let Err(error) = pod_networking {
             tracing::error!(%error, "failed to set up pod networking");
         }
         shutdown.cancelled().await;
         for component in running {
-            component.ended().await;
+            component.wait_until_stopped().await;
         }
         self.fabric.remove().await;
     }
@@ -156,8 +156,11 @@ impl Network {
     fn publish_configuration(&self) -> Result<(), ApiError> {
         let configuration = node_proxy::configuration(&self.settings(""));
         let text = serde_saphyr::to_string(&configuration).unwrap_or_else(|_| configuration.to_string());
-        let map = json!({"metadata": {"name": PROXY, "namespace": SYSTEM, "labels": {"app": PROXY}}, "data": {"config.conf": text}});
-        match self.local.create(CONFIG_MAPS, SYSTEM, &map) {
+        let map = json!({
+            "metadata": {"name": CONFIG_MAP_NAME, "namespace": CONFIG_MAP_NAMESPACE, "labels": {"app": CONFIG_MAP_NAME}},
+            "data": {"config.conf": text}
+        });
+        match self.local.create(CONFIG_MAPS, CONFIG_MAP_NAMESPACE, &map) {
             Err(error) if error.code() == 409 => Ok(()),
             done => done.map(|_| ()),
         }
@@ -188,11 +191,11 @@ fn start_announcer(
     flags: &LoadBalancerFlags,
     client: Client,
     shutdown: CancellationToken,
-) -> io::Result<Running> {
+) -> io::Result<RunningComponent> {
     let mut settings = service_announcer::Settings::new(node);
     settings.class = flags.class();
     settings.metallb_namespace = flags.metallb_namespace();
-    Running::thread("announcer", node.to_owned(), namespace, move || async move {
+    RunningComponent::thread("announcer", node.to_owned(), namespace, move || async move {
         // All nodes stop together, so there is no handover to wait for.
         let announce = service_announcer::run(client, settings, CancellationToken::new());
         shutdown.run_until_cancelled(announce).await.unwrap_or(Ok(()))

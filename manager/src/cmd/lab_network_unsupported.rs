@@ -29,7 +29,7 @@ pub(super) fn create(
 }
 
 impl Network {
-    pub(super) fn announce(&self) {
+    pub(super) fn print_access_info(&self) {
         match *self {}
     }
 

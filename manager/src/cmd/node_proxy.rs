@@ -16,7 +16,7 @@ use super::private_directory::PrivateDirectory;
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// A node and the settings of its proxy.
-pub(super) struct NodeRules {
+pub(super) struct ProxyLauncher {
     /// The node's name.
     pub node: String,
     /// The node's network namespace.
@@ -26,14 +26,14 @@ pub(super) struct NodeRules {
 }
 
 /// A component that is running on one node.
-pub(super) enum Running {
+pub(super) enum RunningComponent {
     /// The thread of the built-in proxy or announcer.
     Thread(thread::JoinHandle<()>),
     /// The task that runs and restarts an external program.
     Program(JoinHandle<()>),
 }
 
-impl Running {
+impl RunningComponent {
     /// Runs a component of a node on a thread that is in the node's namespace.
     pub(super) fn thread<E: Error + 'static, F: Future<Output = Result<(), E>>>(
         component: &'static str,
@@ -55,7 +55,7 @@ impl Running {
     }
 
     /// Waits for the component to stop, which it does once the shutdown token is cancelled.
-    pub(super) async fn ended(self) {
+    pub(super) async fn wait_until_stopped(self) {
         match self {
             Self::Thread(thread) => {
                 let _ = tokio::task::spawn_blocking(move || thread.join()).await;
@@ -67,10 +67,10 @@ impl Running {
     }
 }
 
-impl NodeRules {
+impl ProxyLauncher {
     /// Starts the built-in proxy on a thread in the node's network namespace.
-    pub(super) fn start(self, client: Client, shutdown: CancellationToken) -> io::Result<Running> {
-        Running::thread("proxy", self.node, self.namespace, move || {
+    pub(super) fn start(self, client: Client, shutdown: CancellationToken) -> io::Result<RunningComponent> {
+        RunningComponent::thread("proxy", self.node, self.namespace, move || {
             agent::run(client, self.settings, shutdown)
         })
     }
@@ -82,7 +82,7 @@ impl NodeRules {
         command_line: &[String],
         kubeconfig: &Path,
         shutdown: CancellationToken,
-    ) -> io::Result<Running> {
+    ) -> io::Result<RunningComponent> {
         let Some((program, arguments)) = command_line.split_first() else {
             return Err(io::Error::other("--proxy-command is empty"));
         };
@@ -98,7 +98,7 @@ impl NodeRules {
                 self.supervise(command, &shutdown).await;
             }
         });
-        Ok(Running::Program(task))
+        Ok(RunningComponent::Program(task))
     }
 
     async fn supervise(&self, mut command: Command, shutdown: &CancellationToken) {

@@ -21,10 +21,10 @@ pub(super) struct PrivateDirectory {
 
 impl PrivateDirectory {
     /// Creates a directory. It gets its final name only once it is locked, so that no other process mistakes it for an abandoned one.
-    pub(super) fn new(within: &Path) -> io::Result<Self> {
+    pub(super) fn new(parent: &Path) -> io::Result<Self> {
         let name = uuid::Uuid::new_v4();
         let (unlocked, path) =
-            (within.join(format!(".{PREFIX}{name}")), within.join(format!("{PREFIX}{name}")));
+            (parent.join(format!(".{PREFIX}{name}")), parent.join(format!("{PREFIX}{name}")));
         DirBuilder::new().mode(0o700).create(&unlocked)?;
         let lock = File::create_new(unlocked.join(LOCK))?;
         lock.lock()?;
@@ -46,12 +46,12 @@ impl Drop for PrivateDirectory {
 }
 
 /// Removes the directories whose process has exited. Skips the directories of other users, and any directory that cannot be removed.
-pub(super) fn remove_abandoned(within: &Path) {
-    let Ok(entries) = std::fs::read_dir(within) else { return };
+pub(super) fn remove_abandoned(parent: &Path) {
+    let Ok(entries) = std::fs::read_dir(parent) else { return };
     for entry in entries.filter_map(Result::ok) {
         let path = entry.path();
-        let ours = entry.file_name().to_string_lossy().starts_with(PREFIX);
-        if !ours || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+        let has_prefix = entry.file_name().to_string_lossy().starts_with(PREFIX);
+        if !has_prefix || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             continue;
         }
         // A directory without a lock file was not created by this module.
@@ -74,18 +74,18 @@ mod tests {
 
     #[test]
     fn abandoned_directories_are_removed_and_those_in_use_are_kept() {
-        let within = tempfile::tempdir().unwrap();
-        let used = PrivateDirectory::new(within.path()).unwrap();
+        let parent = tempfile::tempdir().unwrap();
+        let used = PrivateDirectory::new(parent.path()).unwrap();
         let mode = std::fs::metadata(used.path()).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
         // This simulates the state after SIGKILL: the lock is released, but the files remain.
-        let abandoned = within.path().join("service-lab-abandoned");
+        let abandoned = parent.path().join("service-lab-abandoned");
         std::fs::create_dir(&abandoned).unwrap();
         std::fs::write(abandoned.join(LOCK), "").unwrap();
         std::fs::write(abandoned.join("kubeconfig"), "secret").unwrap();
-        let others = within.path().join("service-lab-of-somebody");
+        let others = parent.path().join("service-lab-of-somebody");
         std::fs::create_dir(&others).unwrap();
-        remove_abandoned(within.path());
+        remove_abandoned(parent.path());
         assert!(!abandoned.exists() && used.path().exists() && others.exists());
         let path = used.path().to_owned();
         drop(used);

@@ -16,7 +16,7 @@ use service_controllers::{
 };
 use service_page::{Page, Reconciles};
 
-use super::{CommandError, controllers, explain::ClusterExplainer, lab::reachable, shadow};
+use super::{CommandError, controllers, explain::ClusterExplainer, lab::connect_address, shadow};
 use crate::{
     admin::{self, Access, Certificate, Shown},
     args::{LeaseArgs, RunArgs, ServingArgs},
@@ -42,7 +42,7 @@ pub(super) async fn run(
     controllers::warn_of_lab_only(&args.controllers.selection);
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
     let traces = args.tracing_config_file.as_deref().map(otlp::start_by).transpose()?;
-    let (traces, sending) = traces.unzip();
+    let (traces, exporter) = traces.unzip();
     let certificate = certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     let tls = certificate.server_config_with(|suite| upstream.allows_in_tls12(suite))?;
@@ -69,9 +69,9 @@ pub(super) async fn run(
     settings.kube_api_burst = args.rate.kube_api_burst;
     let listeners = traces.into_iter().map(|traces| Arc::new(traces) as Arc<dyn Listener>);
     settings.told = Listeners::new(listeners);
-    let elects = args.lease.leader_elect && !args.shadow;
-    settings.leader_election = elects.then(|| election(&args.lease));
-    if elects {
+    let uses_lease = args.lease.leader_elect && !args.shadow;
+    settings.leader_election = uses_lease.then(|| lease_candidate(&args.lease));
+    if uses_lease {
         settings.leadership = Leadership::follower();
     }
     let ports = args.ledger.service_node_port_range;
@@ -81,38 +81,38 @@ pub(super) async fn run(
     ledger.protect = args.ledger.protect_addresses;
     ledger.gauges = gauges;
     let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
-    let set = controllers::set(settings.clone(), ledger, is_named, optional, &mut registry);
+    let set = controllers::build_set(settings.clone(), ledger, is_named, optional, &mut registry);
     controllers::log_enabled(&set, &args.controllers.selection);
     let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));
     let page = reconciles.map(|reconciles| {
-        tracing::info!(url = %format!("https://{}{}/", reachable(admin.address()), page::ROOT), "serving the web UI");
+        tracing::info!(url = %format!("https://{}{}/", connect_address(admin.address()), page::ROOT), "serving the web UI");
         let settings = service_page::Settings {
-            title: client_title(&args),
+            title: cluster_title(&args),
             node_ports: args.ledger.service_node_port_range,
             hosts: args.page_hosts.clone(),
             linger: page::LINGER,
             shutdown: shutdown.child_token(),
         };
         let authority = Arc::new(page::ReviewAuthority(Arc::clone(&access)));
-        let explains = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
+        let explainer = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
         let limits = page::slice_limits(&args.sync);
-        Page::with_slice_limits(client.clone(), authority, Some(Arc::new(explains)), reconciles, settings, limits)
+        Page::with_slice_limits(client.clone(), authority, Some(Arc::new(explainer)), reconciles, settings, limits)
     });
-    let shown = Shown {
+    let admin_state = Shown {
         readiness: settings.readiness.clone(),
         metrics: Arc::new(RwLock::new(registry)),
         verbosity,
         access,
         page: page.map(|page| page.router()),
     };
-    let caches = shown.readiness.wait_for("caches");
-    let filled = settings.ready.clone();
+    let caches_pending = admin_state.readiness.wait_for("caches");
+    let caches_filled = settings.ready.clone();
     tokio::spawn(async move {
-        filled.cancelled().await;
-        drop(caches);
+        caches_filled.cancelled().await;
+        drop(caches_pending);
     });
-    let serving = tokio::spawn(admin.serve(shown, shutdown.child_token()));
+    let serving = tokio::spawn(admin.serve(admin_state, shutdown.child_token()));
     tokio::spawn(certificate.keep_fresh());
     if !args.shadow {
         let enabled = move |controller| settings.controllers.contains(&controller);
@@ -137,14 +137,14 @@ pub(super) async fn run(
     if let Err(error) = serving.await {
         std::panic::resume_unwind(error.into_panic());
     }
-    if let Some(sending) = sending {
-        sending.finish().await;
+    if let Some(exporter) = exporter {
+        exporter.finish().await;
     }
     Ok(stopped?)
 }
 
 /// The cluster's name in the web UI.
-fn client_title(args: &RunArgs) -> String {
+fn cluster_title(args: &RunArgs) -> String {
     let from = args.kubeconfig.as_ref().and_then(|file| file.file_name());
     from.map_or_else(|| "this cluster".to_owned(), |file| file.to_string_lossy().into_owned())
 }
@@ -157,7 +157,7 @@ pub(super) fn certificate(args: &ServingArgs) -> Result<Arc<Certificate>, Comman
     })
 }
 
-fn election(args: &LeaseArgs) -> Candidate {
+fn lease_candidate(args: &LeaseArgs) -> Candidate {
     let host = std::env::var("HOSTNAME").or_else(|_| std::fs::read_to_string("/etc/hostname"));
     let host = host.map_or("unknown".to_owned(), |host| host.trim().to_owned());
     Candidate {

@@ -24,7 +24,7 @@ use super::{CommandError, controllers};
 use crate::{
     args::{DiffArgs, ExplainFormat, LogFormat, OptionalFlags},
     cluster::{self, Watched},
-    output::{printed, to_stdout},
+    output::{format_output, to_stdout},
     progress::Progress,
     shadow::{Differences, Withheld, explain},
     shutdown,
@@ -105,7 +105,7 @@ fn controller_set(args: &DiffArgs, optional: &OptionalFlags, registry: &mut Regi
         &settings,
     );
     let is_named = |controller| selection.mention(controller) == Some(true);
-    controllers::set(settings, ledger, is_named, optional, registry)
+    controllers::build_set(settings, ledger, is_named, optional, registry)
 }
 
 fn enabled(set: &ControllerSet) -> Vec<ControllerId> {
@@ -203,7 +203,7 @@ async fn print(
     drop(progress);
     let mut report = json!({"comparedServices": services});
     report["differences"] = described.into();
-    to_stdout(&printed(format, &report, || text)).map_err(CommandError::Output)
+    to_stdout(&format_output(format, &report, || text)).map_err(CommandError::Output)
 }
 
 #[cfg(test)]
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_skipped_object_is_noticed() {
+    fn undecodable_resources_lists_a_kind_whose_watch_skipped_an_object() {
         let mut registry = Registry::default();
         let metrics = Metrics::register(&mut registry);
         assert!(undecodable_resources(&registry).is_empty());

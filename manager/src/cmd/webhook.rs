@@ -76,34 +76,35 @@ pub(super) async fn run(
     let metrics = WebhookMetrics::register(&mut registry);
     let watches = WatchMetrics::register(&mut registry);
     let access = Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone());
-    let shown = Shown {
+    let admin_state = Shown {
         readiness: Readiness::default(),
         metrics: Arc::new(RwLock::new(registry)),
         verbosity,
         access: Arc::new(access),
         page: None,
     };
-    let caches_pending = shown.readiness.wait_for("caches");
-    let trusted = shown.readiness.wait_for("certificate");
-    let admin = tokio::spawn(admin.serve(shown, shutdown.child_token()));
+    let caches_pending = admin_state.readiness.wait_for("caches");
+    let certificate_pending = admin_state.readiness.wait_for("certificate");
+    let admin = tokio::spawn(admin.serve(admin_state, shutdown.child_token()));
     tokio::spawn(admin_certificate.keep_fresh());
     let webhook = Webhook::new(&Settings { node_ports: args.service_node_port_range, share }, metrics);
     let wanted = Wanted { pools: true };
     let failures = Arc::default();
-    let (fed, feeding) = ledger::feed(&client, webhook.ledger(), wanted, watches, failures, shutdown.clone());
+    let (caches, cache_updates) =
+        ledger::feed(&client, webhook.ledger(), wanted, watches, failures, shutdown.clone());
     tokio::spawn(async move {
-        fed.complete.cancelled().await;
+        caches.complete.cancelled().await;
         drop(caches_pending);
     });
     let certificate = keeper.current();
     let service = &args.webhook_service;
-    let (replica, deciding) = Replica::new(webhook, client.clone(), &service.namespace, &service.name);
-    let deciding = tokio::spawn(deciding);
-    let keeping = keeper.keep(client, trusted, shutdown.clone());
+    let (replica, replica_task) = Replica::new(webhook, client.clone(), &service.namespace, &service.name);
+    let replica_task = tokio::spawn(replica_task);
+    let certificate_rotation = keeper.keep(client, certificate_pending, shutdown.clone());
     let serving = server::serve(listener, replica, certificate, signal, shutdown.clone());
     tokio::select! {
-        _ = async { tokio::join!(feeding, keeping, serving) } => {}
-        Err(error) = deciding => std::panic::resume_unwind(error.into_panic()),
+        _ = async { tokio::join!(cache_updates, certificate_rotation, serving) } => {}
+        Err(error) = replica_task => std::panic::resume_unwind(error.into_panic()),
     }
     shutdown.cancel();
     if let Err(error) = admin.await {

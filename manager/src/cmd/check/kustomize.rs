@@ -25,13 +25,13 @@ pub(crate) enum KustomizeError {
 }
 
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct Kustomizations {
     pub all: Vec<Kustomization>,
     /// The kustomizations that no other kustomization uses as a base.
     pub top_level: Vec<Kustomization>,
 }
 
-impl Found {
+impl Kustomizations {
     /// The components that cannot be rendered, because no kustomization includes them.
     pub(super) fn unused_components(&self) -> impl Iterator<Item = &Kustomization> {
         let used: HashSet<PathBuf> = self.all.iter().flat_map(Kustomization::bases).collect();
@@ -42,20 +42,23 @@ impl Found {
     }
 }
 
-pub(super) fn name_of(path: &Path) -> String {
+pub(super) fn printable_path(path: &Path) -> String {
     printable(&path.to_string_lossy()).into_owned()
 }
 
-pub(super) fn find(args: &CheckArgs, is_excluded: &dyn Fn(&Path) -> bool) -> Result<Found, KustomizeError> {
-    let mut found = Found::default();
+pub(super) fn find(
+    args: &CheckArgs,
+    is_excluded: &dyn Fn(&Path) -> bool,
+) -> Result<Kustomizations, KustomizeError> {
+    let mut found = Kustomizations::default();
     for root in &args.kustomize {
         let all = source::all_kustomizations(root, is_excluded)
-            .map_err(|error| KustomizeError::Search(name_of(root), error))?;
+            .map_err(|error| KustomizeError::Search(printable_path(root), error))?;
         let top_level = source::top_level(&all);
         // Finding no kustomization is not an error if -f is given too, so one command works for repositories with and without
         // kustomizations.
         if top_level.is_empty() && args.filename.is_empty() {
-            return Err(KustomizeError::NotFound(name_of(root)));
+            return Err(KustomizeError::NotFound(printable_path(root)));
         }
         found.top_level.extend(top_level);
         found.all.extend(all);
@@ -72,7 +75,7 @@ pub(super) async fn render(
 ) -> Result<Result<Vec<u8>, String>, KustomizeError> {
     // kubectl cannot mistake an absolute path for a flag or a URL.
     let directory = std::path::absolute(kustomization.directory())
-        .map_err(|error| KustomizeError::Search(name_of(kustomization.directory()), error))?;
+        .map_err(|error| KustomizeError::Search(printable_path(kustomization.directory()), error))?;
     let mut kubectl = tokio::process::Command::new("kubectl");
     kubectl.arg("kustomize").args(enable_helm.then_some("--enable-helm")).arg(directory);
     let output =
@@ -88,7 +91,7 @@ pub(super) async fn render(
     if errors.contains("unknown shorthand flag: 'c'") {
         return Ok(Err("this kubectl cannot run Helm 4; put Helm 3 first on PATH".to_owned()));
     }
-    let cause = cause(&errors).unwrap_or_else(|| output.status.to_string());
+    let cause = failure_cause(&errors).unwrap_or_else(|| output.status.to_string());
     Ok(Err(format!("kubectl kustomize failed: {cause}")))
 }
 
@@ -114,7 +117,7 @@ pub(super) fn rendered_charts(kustomization: &Kustomization) -> HashSet<PathBuf>
 }
 
 /// Returns the end of kubectl's error message, which states the cause. The earlier text is dropped, because it may quote a chart's values.
-fn cause(errors: &str) -> Option<String> {
+fn failure_cause(errors: &str) -> Option<String> {
     // kubectl first prints deprecation warnings, on lines that start with `#`.
     let text = errors.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join(" ");
     // Some builds of kubectl print the error as a log line.
@@ -133,9 +136,9 @@ mod tests {
     fn only_the_cause_of_a_failure_is_shown() {
         let quoting =
             "# Warning: old\nerror: trouble with config: `\nvaluesInline: {password: x}\n`: no such chart\n";
-        assert_eq!(cause(quoting).unwrap(), "no such chart");
-        let long = cause(&format!("{}: not found", "é".repeat(2000))).unwrap();
+        assert_eq!(failure_cause(quoting).unwrap(), "no such chart");
+        let long = failure_cause(&format!("{}: not found", "é".repeat(2000))).unwrap();
         assert!(long.ends_with("é: not found") && long.chars().count() < 310, "{long}");
-        assert_eq!(cause("# Warning: old\n"), None);
+        assert_eq!(failure_cause("# Warning: old\n"), None);
     }
 }

@@ -20,7 +20,7 @@ use crate::args::{CheckArgs, CheckFormat, ExplainFormat};
 use crate::cluster::{self, ClusterError, Watched};
 use crate::objects::dump::DumpError;
 use crate::objects::live::FetchError;
-use crate::output::{printed, to_stdout};
+use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
 use crate::trace::{self, TraceError};
 
@@ -142,7 +142,7 @@ impl Run<'_> {
         };
         let snapshot = input.finish(question.now);
         let report = check(&snapshot, &scope, &question);
-        self.has_services |= snapshot.index.namespaces.values().any(|space| !space.services.is_empty());
+        self.has_services |= snapshot.index.namespaces.values().any(|contents| !contents.services.is_empty());
         self.has_pools |= snapshot.has_load_balancer_pools();
         self.lacks_pools |= snapshot.has_load_balancers() && !snapshot.has_load_balancer_pools();
         if is_only_batch {
@@ -169,10 +169,10 @@ impl Run<'_> {
         };
         if outcome.is_ok() || !report.findings.is_empty() || !report.unread.is_empty() {
             to_stdout(&match args.output {
-                CheckFormat::Text => text::report(report, &self.scope(), Paint::of(args.color)),
-                CheckFormat::Json => printed(ExplainFormat::Json, report, String::new),
-                CheckFormat::Yaml => printed(ExplainFormat::Yaml, report, String::new),
-                CheckFormat::Sarif => printed(
+                CheckFormat::Text => text::report(report, &self.describe_scope(), Paint::of(args.color)),
+                CheckFormat::Json => format_output(ExplainFormat::Json, report, String::new),
+                CheckFormat::Yaml => format_output(ExplainFormat::Yaml, report, String::new),
+                CheckFormat::Sarif => format_output(
                     ExplainFormat::Json,
                     &sarif::log(report, outcome.is_ok() && report.unread.is_empty()),
                     String::new,
@@ -183,7 +183,7 @@ impl Run<'_> {
     }
 
     /// Describes what the run covered and what it left out. Each omission names the flag or command that controls it.
-    fn scope(&self) -> String {
+    fn describe_scope(&self) -> String {
         let args = self.args;
         let (source, omitted) = match (&self.client, args.has_manifests()) {
             (None, _) => ("the files", Some("a live cluster (--from-server)")),
@@ -208,21 +208,22 @@ impl Run<'_> {
         let args = self.args;
         let may_have_others = self.has_services || self.client.is_some();
         let namespace = self.namespace().filter(|_| may_have_others);
-        let mut which = namespace.map(|namespace| format!(" in namespace {namespace}")).unwrap_or_default();
-        let next = if args.selector.is_some() && may_have_others {
-            which += " that match the selector";
+        let mut qualifier =
+            namespace.map(|namespace| format!(" in namespace {namespace}")).unwrap_or_default();
+        let next_step = if args.selector.is_some() && may_have_others {
+            qualifier += " that match the selector";
             "check --selector, which matches the Services' own labels"
         } else if namespace.is_some() {
             "choose another namespace with -n, or all with -A"
         } else if self.client.is_none() {
             "add their manifests with -f, or the cluster's Services with --from-server"
         } else if args.has_manifests() && !args.all_namespaces {
-            which += " that the manifests define or affect";
+            qualifier += " that the manifests define or affect";
             "check all Services with -A"
         } else {
             "choose another cluster with --context"
         };
-        CheckError::NoServices(which, next)
+        CheckError::NoServices(qualifier, next_step)
     }
 }
 
@@ -238,7 +239,7 @@ async fn add_cluster(
         load::whole_cluster(client, input).await?;
     } else if args.has_manifests() {
         scope.only_changed = true;
-        scope.namespaces_read = Some(load::around_manifests(client, input).await?);
+        scope.namespaces_read = Some(load::context_of_manifests(client, input).await?);
     } else {
         load::one_namespace(client, input, namespace).await?;
     }

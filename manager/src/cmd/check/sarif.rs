@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use service_controllers::check::{CheckReport, Diagnostic};
 use service_controllers::explain::report::Severity;
 
-use super::text::{gaps, object};
+use super::text::{gaps, object_name};
 
 const SCHEMA: &str =
     "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json";
@@ -19,7 +19,7 @@ pub(super) fn log(report: &CheckReport, is_complete: bool) -> Value {
     let rules: Vec<Value> =
         codes.iter().map(|code| json!({"id": code, "shortDescription": {"text": code}})).collect();
     let unread = report.unread.iter().map(|unread| {
-        let location = json!({"physicalLocation": physical(&unread.file, unread.line)});
+        let location = json!({"physicalLocation": physical_location(&unread.file, unread.line)});
         json!({"level": "warning", "message": message(&unread.message), "locations": [location]})
     });
     let unknown = gaps(report)
@@ -42,16 +42,16 @@ fn result(finding: &Diagnostic) -> Value {
         Severity::Warning => "warning",
         Severity::Note => "note",
     };
-    let object = object(finding);
+    let object = object_name(finding);
     let mut location = json!({"logicalLocations": [{"name": finding.name, "fullyQualifiedName": object, "kind": "resource"}]});
     if let Some(file) = &finding.file {
-        location["physicalLocation"] = physical(file, finding.line);
+        location["physicalLocation"] = physical_location(file, finding.line);
     }
     let text = format!("{object}: {} Fix: {}", finding.message, finding.fix);
     json!({"ruleId": finding.code, "level": level, "message": message(&text), "locations": [location]})
 }
 
-fn physical(file: &str, line: Option<usize>) -> Value {
+fn physical_location(file: &str, line: Option<usize>) -> Value {
     let scheme = if file.starts_with('/') { "file://" } else { "" };
     let uri = format!("{scheme}{}", utf8_percent_encode(file.trim_start_matches("./"), ESCAPED));
     json!({"artifactLocation": {"uri": uri}, "region": {"startLine": line.unwrap_or(1).max(1)}})

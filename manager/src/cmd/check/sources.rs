@@ -8,7 +8,7 @@ use service_controllers::explain::{Kind, Snapshot, Subject};
 use service_controllers::input::{Input, Layout, Set};
 
 use super::CheckError;
-use super::kustomize::{self, KustomizeError, name_of};
+use super::kustomize::{self, KustomizeError, printable_path};
 use crate::args::CheckArgs;
 use crate::cmd::explain::load;
 use crate::objects::dump::{DumpError, Summary};
@@ -75,10 +75,10 @@ impl<'a> Sources<'a> {
             self.read_kustomization(kustomization).await?;
         }
         for component in found.unused_components() {
-            self.skip(name_of(component.file()), "no kustomization uses this component");
+            self.record_unused_path(printable_path(component.file()), "no kustomization uses this component");
         }
-        let is_chosen = self.args.namespace.is_some();
-        let sets = std::mem::take(&mut self.layout).sets(self.namespace, is_chosen);
+        let has_namespace_flag = self.args.namespace.is_some();
+        let sets = std::mem::take(&mut self.layout).sets(self.namespace, has_namespace_flag);
         match whole {
             Some(whole) if self.rendered.is_empty() && sets.iter().all(Set::is_plain) => batches.push(whole),
             _ => batches.extend(sets.into_iter().map(Box::new).map(Batch::Part)),
@@ -104,7 +104,7 @@ impl<'a> Sources<'a> {
                     let _ = self.add(&mut input, item.as_item());
                 }
                 if !self.args.from_server {
-                    load::cover(&mut input, &Summary::default());
+                    load::record_covered_kinds(&mut input, &Summary::default());
                     // Services count as known even if the set has no Service, so that the set's routes to missing Services are reported.
                     input.snapshot().know(Kind::Service);
                 }
@@ -131,23 +131,23 @@ impl<'a> Sources<'a> {
     }
 
     fn add(&self, input: &mut Input, item: Item<'_>) -> Result<(), serde_json::Error> {
-        load::located(item, &mut |object| {
+        load::with_location(item, &mut |object| {
             if self.args.from_server { input.add_change(object) } else { input.add(object) }
         })
     }
 
-    fn keep(&mut self, item: Item<'_>, is_rendered: bool) -> Result<(), serde_json::Error> {
+    fn add_to_layout(&mut self, item: Item<'_>, is_rendered: bool) -> Result<(), serde_json::Error> {
         if self.layout.is_dump() {
             return Ok(());
         }
         self.objects.push(item.into());
-        load::located(item, &mut |object| {
+        load::with_location(item, &mut |object| {
             self.layout.add(object, is_rendered);
             Ok(())
         })
     }
 
-    fn skip(&mut self, file: String, message: &str) {
+    fn record_unused_path(&mut self, file: String, message: &str) {
         self.unread.push(Unread {
             file,
             line: None,
@@ -190,7 +190,7 @@ impl<'a> Sources<'a> {
                 return Ok(());
             }
             self.add(&mut input, item)?;
-            self.keep(item, false)
+            self.add_to_layout(item, false)
         };
         let read = source::read_with(&args.filename, options, sink);
         drop(progress);
@@ -200,9 +200,9 @@ impl<'a> Sources<'a> {
             }
             read => read?,
         };
-        report(&summary);
+        print_warnings(&summary);
         if !args.from_server && args.has_manifests() {
-            load::cover(&mut input, &summary);
+            load::record_covered_kinds(&mut input, &summary);
         }
         self.unread.extend(summary.unread.into_iter().map(|unread| Unread {
             is_failure: unread.cause != UnreadCause::Chart,
@@ -212,7 +212,7 @@ impl<'a> Sources<'a> {
             message: unread.message,
         }));
         for file in unlisted {
-            self.skip(
+            self.record_unused_path(
                 file,
                 "the kustomization in its folder does not use it; pass --exclude if that is intended",
             );
@@ -229,7 +229,7 @@ impl<'a> Sources<'a> {
     }
 
     async fn read_kustomization(&mut self, kustomization: &Kustomization) -> Result<(), KustomizeError> {
-        let file = name_of(kustomization.file());
+        let file = printable_path(kustomization.file());
         let read = kustomize::render(kustomization, self.args.enable_helm).await?.and_then(|yaml| {
             let mut input = self.new_input();
             let mut items = Vec::new();
@@ -238,7 +238,7 @@ impl<'a> Sources<'a> {
                 self.add(&mut input, item)
             });
             match summary {
-                Ok(summary) => report(&summary),
+                Ok(summary) => print_warnings(&summary),
                 Err(DumpError::Empty { .. }) => {}
                 Err(DumpError::Text { reason, .. }) => return Err(format!("in its output: {reason}")),
                 Err(error) => return Err(error.to_string()),
@@ -248,7 +248,7 @@ impl<'a> Sources<'a> {
         match read {
             Ok(items) => {
                 for item in &items {
-                    let _ = self.keep(item.as_item(), true);
+                    let _ = self.add_to_layout(item.as_item(), true);
                 }
                 self.rendered.insert(file);
                 if self.args.enable_helm {
@@ -264,7 +264,7 @@ impl<'a> Sources<'a> {
 }
 
 /// Prints the warnings about an input.
-fn report(summary: &Summary) {
+fn print_warnings(summary: &Summary) {
     for warning in summary.warnings() {
         eprintln!("note: {warning}");
     }
@@ -290,7 +290,11 @@ mod tests {
     #[case("a/*.yaml", "a/b/c.yaml", false)]
     #[case("tests", "a/contests", false)]
     #[case("*patch*", "/patches/web.yaml", false)]
-    fn a_pattern_matches_whole_components(#[case] pattern: &str, #[case] path: &str, #[case] excluded: bool) {
+    fn an_exclude_pattern_matches_only_whole_path_components(
+        #[case] pattern: &str,
+        #[case] path: &str,
+        #[case] excluded: bool,
+    ) {
         assert_eq!(is_excluded(&[pattern.parse().unwrap()], Path::new(path)), excluded);
     }
 }

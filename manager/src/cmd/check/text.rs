@@ -14,7 +14,7 @@ use crate::paint::{Paint, Style};
 pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String {
     let mut out = findings(&report.findings, paint);
     for unread in &report.unread {
-        let _ = writeln!(out, "Not read: {}: {}", place(&unread.file, unread.line), unread.message);
+        let _ = writeln!(out, "Not read: {}: {}", file_and_line(&unread.file, unread.line), unread.message);
     }
     let has_details = !out.is_empty() || report.unchecked_selectors > 0;
     let mut summary = summary(report);
@@ -69,26 +69,26 @@ fn summary(report: &CheckReport) -> String {
 }
 
 /// Names the object of a finding, as in `Service default/web`.
-pub(super) fn object(finding: &Diagnostic) -> String {
+pub(super) fn object_name(finding: &Diagnostic) -> String {
     let slash = if finding.namespace.is_empty() { "" } else { "/" };
     format!("{} {}{slash}{}", finding.kind, finding.namespace, finding.name)
 }
 
-fn place(file: &str, line: Option<usize>) -> String {
+fn file_and_line(file: &str, line: Option<usize>) -> String {
     line.map_or_else(|| file.to_owned(), |line| format!("{file}:{line}"))
 }
 
 /// Groups the findings that differ only in their file and line. The groups are in the order of their first occurrence.
-fn copies(findings: &[Diagnostic]) -> Vec<(&Diagnostic, Vec<String>)> {
+fn group_duplicates(findings: &[Diagnostic]) -> Vec<(&Diagnostic, Vec<String>)> {
     let mut groups = Vec::new();
     let mut positions = HashMap::new();
     for finding in findings {
-        let key = (finding.severity.to_string(), finding.code, object(finding), &finding.message);
+        let key = (finding.severity.to_string(), finding.code, object_name(finding), &finding.message);
         let position = *positions.entry(key).or_insert_with(|| {
             groups.push((finding, Vec::new()));
             groups.len() - 1
         });
-        groups[position].1.extend(finding.file.as_ref().map(|file| place(file, finding.line)));
+        groups[position].1.extend(finding.file.as_ref().map(|file| file_and_line(file, finding.line)));
     }
     groups
 }
@@ -96,15 +96,15 @@ fn copies(findings: &[Diagnostic]) -> Vec<(&Diagnostic, Vec<String>)> {
 /// Formats one paragraph for each distinct finding, with every file and line at which it occurs.
 pub(in crate::cmd) fn findings(findings: &[Diagnostic], paint: Paint) -> String {
     let mut out = String::new();
-    for (finding, places) in copies(findings) {
+    for (finding, locations) in group_duplicates(findings) {
         let label = paint.text(finding.severity.into(), &format!("{} {}", finding.severity, finding.code));
-        let mut object = object(finding);
-        if let Some(first) = places.first() {
+        let mut object = object_name(finding);
+        if let Some(first) = locations.first() {
             let _ = write!(object, " ({first})");
         }
         let _ = writeln!(out, "{label}: {}\n  {}", printable(&object), printable(&finding.message));
-        if places.len() > 1 {
-            let _ = writeln!(out, "  Also in: {}", printable(&places[1..].join(", ")));
+        if locations.len() > 1 {
+            let _ = writeln!(out, "  Also in: {}", printable(&locations[1..].join(", ")));
         }
         let _ = writeln!(out, "  Fix: {}\n", finding.fix);
     }

@@ -26,7 +26,7 @@ const NAMESPACES: &str = "/api/v1/namespaces";
 /// API group, kind and resource.
 type Resource = (&'static str, &'static str, &'static str);
 
-const RELATED: [Resource; 9] = [
+const RELATED_RESOURCES: [Resource; 9] = [
     ("apps", "Deployment", "deployments"),
     ("apps", "StatefulSet", "statefulsets"),
     ("apps", "DaemonSet", "daemonsets"),
@@ -39,18 +39,18 @@ const RELATED: [Resource; 9] = [
 ];
 
 /// Cluster-scoped kinds that refer to Services. They are read only when the command covers all namespaces.
-const CALLERS: [Resource; 3] = [
+const CLUSTER_SCOPED_REFERRERS: [Resource; 3] = [
     ("admissionregistration.k8s.io", "ValidatingWebhookConfiguration", "validatingwebhookconfigurations"),
     ("admissionregistration.k8s.io", "MutatingWebhookConfiguration", "mutatingwebhookconfigurations"),
     ("apiregistration.k8s.io", "APIService", "apiservices"),
 ];
 
-type Added = Result<(), serde_json::Error>;
+type AddResult = Result<(), serde_json::Error>;
 
 /// The destination of loaded objects.
 pub(in crate::cmd) trait Target {
     fn input(&mut self) -> &mut Input;
-    fn put(&mut self, object: Object<'_>) -> Added;
+    fn put(&mut self, object: Object<'_>) -> AddResult;
 }
 
 impl Target for Input {
@@ -58,7 +58,7 @@ impl Target for Input {
         self
     }
 
-    fn put(&mut self, object: Object<'_>) -> Added {
+    fn put(&mut self, object: Object<'_>) -> AddResult {
         self.add(object)
     }
 }
@@ -66,13 +66,16 @@ impl Target for Input {
 /// Passes each object of the files to `sink`, with its location.
 pub(in crate::cmd) fn read(
     files: &[PathBuf],
-    sink: &mut dyn FnMut(Object<'_>) -> Added,
+    sink: &mut dyn FnMut(Object<'_>) -> AddResult,
 ) -> Result<Summary, DumpError> {
-    dump::read_all(files, &mut |item| located(item, sink))
+    dump::read_all(files, &mut |item| with_location(item, sink))
 }
 
 /// Passes an object of a file to `sink`, with its location.
-pub(in crate::cmd) fn located(item: Item<'_>, sink: &mut dyn FnMut(Object<'_>) -> Added) -> Added {
+pub(in crate::cmd) fn with_location(
+    item: Item<'_>,
+    sink: &mut dyn FnMut(Object<'_>) -> AddResult,
+) -> AddResult {
     sink(
         Object::new(item.group, item.kind, item.json)
             .at(item.file, item.line, &|field| item.line_of(field))
@@ -93,12 +96,12 @@ pub(in crate::cmd) fn from_files(
 
 pub(in crate::cmd) fn add_files(target: &mut dyn Target, files: &[PathBuf]) -> Result<(), DumpError> {
     let summary = read(files, &mut |object| target.put(object))?;
-    cover(target.input(), &summary);
+    record_covered_kinds(target.input(), &summary);
     Ok(())
 }
 
 /// Records which kinds the files cover.
-pub(in crate::cmd) fn cover(input: &mut Input, summary: &Summary) {
+pub(in crate::cmd) fn record_covered_kinds(input: &mut Input, summary: &Summary) {
     for kind in Kind::ALL {
         // Even an empty list in a dump covers its kind, because it shows that the cluster has no such objects. A manifest does not cover
         // its kind, because it gives no information about the cluster.
@@ -137,7 +140,7 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
     let mut input = Input::new(Snapshot::of_server(subject.clone()), "default");
     input.snapshot().keep_service_details();
     let loader = Loader::new(client, &mut input);
-    loader.load(requests(&subject)).await?;
+    loader.load(initial_requests(&subject)).await?;
     if matches!(subject, Subject::Address(_)) {
         use service_controllers::keys::{MANAGED_BY, SLICE_MANAGER};
         // The EndpointSlice controller's slices are skipped, because they list only pods, and the matching pods are already loaded.
@@ -155,25 +158,27 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
             | Subject::Address(_)
             | Subject::All
     ) {
-        loader.pools().await;
+        loader.load_pools().await;
     }
     if matches!(
         subject,
         Subject::Service { .. } | Subject::Selected { kind: Kind::Service, .. } | Subject::All
     ) {
-        loader.related(subject.namespace()).await?;
+        loader.load_related(subject.namespace()).await?;
         if let Subject::Service { namespace, .. } = &subject
             && let Ok(Fetched::Whole) =
                 loader.fetch(&ObjectRequest::all(Kind::Service, Some(namespace))).await
         {
             loader.target.lock().input().snapshot().know_other_services();
         }
-        let (required, optional) = loader.settled(follow_up_requests);
+        let (required, optional) = loader.with_indexed_snapshot(follow_up_requests);
         loader.load(required).await?;
         loader.load_optional(optional).await;
         if let Some(namespace) = subject.namespace() {
             loader
-                .load_optional(loader.settled(|snapshot| other_namespace_requests(snapshot, namespace)))
+                .load_optional(
+                    loader.with_indexed_snapshot(|snapshot| other_namespace_requests(snapshot, namespace)),
+                )
                 .await;
         }
     }
@@ -195,9 +200,9 @@ pub(in crate::cmd) async fn whole_cluster(
     target: &mut dyn Target,
 ) -> Result<(), FetchError> {
     let loader = Loader::new(client, target);
-    loader.load(requests(&Subject::All)).await?;
-    loader.pools().await;
-    loader.related(None).await
+    loader.load(initial_requests(&Subject::All)).await?;
+    loader.load_pools().await;
+    loader.load_related(None).await
 }
 
 pub(in crate::cmd) async fn one_namespace(
@@ -207,21 +212,23 @@ pub(in crate::cmd) async fn one_namespace(
 ) -> Result<(), FetchError> {
     let loader = Loader::new(client, input);
     loader.load([cluster_scoped(), namespaced(Some(namespace))].concat()).await?;
-    loader.pools().await;
-    loader.related(Some(namespace)).await?;
-    loader.load_optional(loader.settled(|snapshot| other_namespace_requests(snapshot, namespace))).await;
+    loader.load_pools().await;
+    loader.load_related(Some(namespace)).await?;
+    loader
+        .load_optional(loader.with_indexed_snapshot(|snapshot| other_namespace_requests(snapshot, namespace)))
+        .await;
     Ok(())
 }
 
 /// Loads all Services, which the manifests in `input` may collide with or refer to, and the other objects of the
 /// namespaces that the manifests affect. Returns those namespaces.
-pub(in crate::cmd) async fn around_manifests(
+pub(in crate::cmd) async fn context_of_manifests(
     client: &Client,
     input: &mut Input,
 ) -> Result<BTreeSet<String>, FetchError> {
     let loader = Loader::new(client, input);
     loader.load(cluster_scoped()).await?;
-    loader.pools().await;
+    loader.load_pools().await;
     if let Fetched::Refused(why) = loader.fetch(&ObjectRequest::all(Kind::Service, None)).await? {
         loader.target.lock().input().miss_related("Services of other namespaces", why);
     }
@@ -233,7 +240,7 @@ pub(in crate::cmd) async fn around_manifests(
     let namespaces = loader.target.lock().input().namespaces();
     for namespace in &namespaces {
         loader.load(namespaced(Some(namespace))).await?;
-        loader.related(Some(namespace)).await?;
+        loader.load_related(Some(namespace)).await?;
     }
     Ok(namespaces)
 }
@@ -249,13 +256,13 @@ impl<'a> Loader<'a> {
         Self { client, target: Mutex::new(target), progress: Progress::new("objects listed") }
     }
 
-    fn put(&self, group: &str, kind: &str, item: Item<'_>) -> Added {
+    fn put(&self, group: &str, kind: &str, item: Item<'_>) -> AddResult {
         self.progress.add(1);
         self.target.lock().put(Object::new(group, kind, item.json))
     }
 
     /// Indexes the snapshot's pods, and then calls `read` with the snapshot.
-    fn settled<T>(&self, read: impl FnOnce(&Snapshot) -> T) -> T {
+    fn with_indexed_snapshot<T>(&self, read: impl FnOnce(&Snapshot) -> T) -> T {
         let mut target = self.target.lock();
         target.input().snapshot().settle();
         read(target.input().snapshot())
@@ -297,7 +304,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Loads the load balancer pools. Most clusters have no such pools, and most users may not list them, so neither case is an error.
-    async fn pools(&self) {
+    async fn load_pools(&self) {
         let requests = pools::KINDS.map(|[group, version, kind, resource]| async move {
             let query = Query::list(format!("/apis/{group}/{version}/{resource}"));
             match source::fetch(self.client, &query, &mut |item: Item<'_>| self.put(group, kind, item)).await
@@ -308,11 +315,11 @@ impl<'a> Loader<'a> {
             }
         });
         join_all(requests).await;
-        self.announcers().await;
+        self.look_for_announcers().await;
     }
 
     /// Searches for an announcer pod if any Service has the condition Announced set to true.
-    async fn announcers(&self) {
+    async fn look_for_announcers(&self) {
         if !self.target.lock().input().snapshot().expects_announcers() {
             return;
         }
@@ -330,13 +337,15 @@ impl<'a> Loader<'a> {
     }
 
     /// Loads workloads, NetworkPolicies, the objects that refer to Services, the Namespace, and the Events of health checks.
-    async fn related(&self, namespace: Option<&str>) -> Result<(), FetchError> {
-        let within = namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
-        let lists = RELATED.into_iter().chain(CALLERS.into_iter().filter(|_| namespace.is_none())).map(
-            |(group, kind, resource)| {
-                (group, kind, Query::list(format!("/apis/{group}/v1{within}/{resource}")))
-            },
-        );
+    async fn load_related(&self, namespace: Option<&str>) -> Result<(), FetchError> {
+        let namespace_path =
+            namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
+        let lists = RELATED_RESOURCES
+            .into_iter()
+            .chain(CLUSTER_SCOPED_REFERRERS.into_iter().filter(|_| namespace.is_none()))
+            .map(|(group, kind, resource)| {
+                (group, kind, Query::list(format!("/apis/{group}/v1{namespace_path}/{resource}")))
+            });
         let namespaces =
             namespace.map_or_else(|| Query::list(NAMESPACES), |name| Query::one(NAMESPACES, name));
         let requests = lists.chain([("", "Namespace", namespaces)]).map(|(group, kind, query)| async move {
@@ -388,8 +397,8 @@ fn namespaced(namespace: Option<&str>) -> Vec<ObjectRequest> {
 
 /// Returns requests that search all namespaces for pods, one for each Service selector that matches no pod in `namespace`.
 fn other_namespace_requests(snapshot: &Snapshot, namespace: &str) -> Vec<ObjectRequest> {
-    let space = snapshot.index.namespace(namespace).filter(|_| snapshot.knows(Kind::Pod));
-    let names = space.into_iter().flat_map(|space| space.services.keys());
+    let namespace_index = snapshot.index.namespace(namespace).filter(|_| snapshot.knows(Kind::Pod));
+    let names = namespace_index.into_iter().flat_map(|namespace_index| namespace_index.services.keys());
     let unmatched = names.filter(|name| snapshot.index.pods_of(namespace, name) == 0);
     let selectors: BTreeSet<String> =
         unmatched.filter_map(|name| snapshot.selector_of(namespace, name)).collect();
@@ -402,20 +411,20 @@ fn other_namespace_requests(snapshot: &Snapshot, namespace: &str) -> Vec<ObjectR
 }
 
 /// The first requests for a subject, which are sent concurrently.
-fn requests(subject: &Subject) -> Vec<ObjectRequest> {
+fn initial_requests(subject: &Subject) -> Vec<ObjectRequest> {
     let named = |kind: &str, name: &str| format!("involvedObject.kind={kind},involvedObject.name={name}");
     let ranges = || [Kind::ServiceCidr, Kind::ServicePool].map(|kind| ObjectRequest::all(kind, None));
     match subject {
         Subject::Service { namespace, name } => {
-            let here = Some(namespace.as_str());
+            let in_namespace = Some(namespace.as_str());
             let label = format!("{}={name}", service_controllers::keys::SERVICE_NAME);
             let mut queries = vec![
-                ObjectRequest::one(Kind::Service, here, name),
-                ObjectRequest::all(Kind::Pod, here),
-                ObjectRequest::all(Kind::EndpointSlice, here).selected("labelSelector", &label),
-                ObjectRequest::one(Kind::Endpoints, here, name),
+                ObjectRequest::one(Kind::Service, in_namespace, name),
+                ObjectRequest::all(Kind::Pod, in_namespace),
+                ObjectRequest::all(Kind::EndpointSlice, in_namespace).selected("labelSelector", &label),
+                ObjectRequest::one(Kind::Endpoints, in_namespace, name),
                 ObjectRequest::all(Kind::Node, None),
-                ObjectRequest::all(Kind::Event, here)
+                ObjectRequest::all(Kind::Event, in_namespace)
                     .selected("fieldSelector", &format!("involvedObject.name={name}")),
                 ObjectRequest::all(Kind::NodePortRange, None),
             ];
@@ -423,10 +432,10 @@ fn requests(subject: &Subject) -> Vec<ObjectRequest> {
             queries
         }
         Subject::Selected { kind: Kind::Service, namespace, .. } => {
-            let here = Some(namespace.as_str());
+            let in_namespace = Some(namespace.as_str());
             let of_namespace = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints, Kind::Event];
             let mut queries: Vec<ObjectRequest> =
-                of_namespace.map(|kind| ObjectRequest::all(kind, here)).into();
+                of_namespace.map(|kind| ObjectRequest::all(kind, in_namespace)).into();
             let of_cluster = [Kind::Node, Kind::NodePortRange, Kind::IpAddress, Kind::NodePort];
             queries.extend(of_cluster.map(|kind| ObjectRequest::all(kind, None)));
             queries.extend(ranges());
@@ -440,24 +449,24 @@ fn requests(subject: &Subject) -> Vec<ObjectRequest> {
             queries
         }
         Subject::Pod { namespace, name } => {
-            let here = Some(namespace.as_str());
+            let in_namespace = Some(namespace.as_str());
             vec![
-                ObjectRequest::all(Kind::Service, here),
-                ObjectRequest::all(Kind::Pod, here),
-                ObjectRequest::all(Kind::EndpointSlice, here),
+                ObjectRequest::all(Kind::Service, in_namespace),
+                ObjectRequest::all(Kind::Pod, in_namespace),
+                ObjectRequest::all(Kind::EndpointSlice, in_namespace),
                 ObjectRequest::all(Kind::Node, None),
-                ObjectRequest::all(Kind::Event, here).selected("fieldSelector", &named("Pod", name)),
+                ObjectRequest::all(Kind::Event, in_namespace).selected("fieldSelector", &named("Pod", name)),
             ]
         }
         Subject::Slice { namespace, name } => {
-            let here = Some(namespace.as_str());
+            let in_namespace = Some(namespace.as_str());
             vec![
-                ObjectRequest::all(Kind::Service, here),
-                ObjectRequest::all(Kind::Pod, here),
-                ObjectRequest::all(Kind::EndpointSlice, here),
-                ObjectRequest::all(Kind::Endpoints, here),
+                ObjectRequest::all(Kind::Service, in_namespace),
+                ObjectRequest::all(Kind::Pod, in_namespace),
+                ObjectRequest::all(Kind::EndpointSlice, in_namespace),
+                ObjectRequest::all(Kind::Endpoints, in_namespace),
                 ObjectRequest::all(Kind::Node, None),
-                ObjectRequest::all(Kind::Event, here)
+                ObjectRequest::all(Kind::Event, in_namespace)
                     .selected("fieldSelector", &named("EndpointSlice", name)),
             ]
         }
@@ -500,8 +509,9 @@ fn follow_up_requests(snapshot: &Snapshot) -> (Vec<ObjectRequest>, Vec<ObjectReq
             .extend(addresses.iter().map(|ip| ObjectRequest::one(Kind::IpAddress, None, &ip.to_string())));
         required.extend(ports.iter().map(|port| ObjectRequest::one(Kind::NodePort, None, &port.to_string())));
     }
-    let space = snapshot.index.namespace(namespace);
-    if space.is_some_and(|space| space.pods.pods_of(name).any(|pod| !pod.ready)) {
+    let namespace_index = snapshot.index.namespace(namespace);
+    if namespace_index.is_some_and(|namespace_index| namespace_index.pods.pods_of(name).any(|pod| !pod.ready))
+    {
         let events = ObjectRequest::all(Kind::Event, Some(namespace));
         optional.push(events.selected("fieldSelector", "involvedObject.kind=Pod,type=Warning"));
     }

@@ -14,7 +14,7 @@ use crate::args::{ExplainArgs, ExplainFlags, ExplainFormat, SubjectError};
 use crate::cluster::{self, Watched};
 use crate::objects::dump::DumpError;
 use crate::objects::live::{FetchError, ObjectRequest, fetch};
-use crate::output::{printed, to_stdout};
+use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
 
 /// Why `explain` failed.
@@ -142,27 +142,28 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
     let paint = Paint::of(args.color);
     let (show, can_probe) = (args.show.get(), snapshot.may_run_pods());
     let (format, subject) = (args.output, snapshot.subject());
-    let not_found =
-        |kind, name: String| missing(snapshot, kind, &name, explain::near_names(snapshot, subject));
+    let not_found = |kind, name: String| {
+        missing_object_error(snapshot, kind, &name, explain::near_names(snapshot, subject))
+    };
     Ok(match subject {
         Subject::Service { namespace, name } => {
             let explanation = explain::of_service(snapshot, namespace, name, &question)
                 .ok_or_else(|| not_found(Kind::Service, format!("{namespace}/{name}")))?;
-            printed(format, &explanation, || text::service(&explanation, can_probe, paint, show))
+            format_output(format, &explanation, || text::service(&explanation, can_probe, paint, show))
         }
         Subject::Pod { namespace, name } => {
             let explanation = explain::of_pod(snapshot, namespace, name, &question)
                 .ok_or_else(|| not_found(Kind::Pod, format!("{namespace}/{name}")))?;
-            printed(format, &explanation, || text::pod(&explanation, paint, show))
+            format_output(format, &explanation, || text::pod(&explanation, paint, show))
         }
         Subject::Slice { namespace, name } => {
             let explanation = explain::of_slice(snapshot, namespace, name, &question)
                 .ok_or_else(|| not_found(Kind::EndpointSlice, format!("{namespace}/{name}")))?;
-            printed(format, &explanation, || text::slice(&explanation, paint, show))
+            format_output(format, &explanation, || text::slice(&explanation, paint, show))
         }
         Subject::Address(ip) => {
             let explanation = explain::address(snapshot, *ip);
-            printed(
+            format_output(
                 format,
                 &with_certainty(&explanation, explanation.holding.is_certain(&explanation.unknown)),
                 || text::address(&explanation, paint, show),
@@ -170,7 +171,7 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
         }
         Subject::NodePort(port) => {
             let explanation = explain::node_port(snapshot, *port);
-            printed(
+            format_output(
                 format,
                 &with_certainty(&explanation, explanation.holding.is_certain(&explanation.unknown)),
                 || text::node_port(&explanation, paint, show),
@@ -179,7 +180,7 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
         Subject::Cidr(name) => {
             let explanation = explain::cidr(snapshot, name, &question)
                 .ok_or_else(|| not_found(Kind::ServiceCidr, name.clone()))?;
-            printed(format, &explanation, || text::cidr(&explanation, paint, show))
+            format_output(format, &explanation, || text::cidr(&explanation, paint, show))
         }
         Subject::Selected { kind: Kind::Service, .. } | Subject::All => {
             let explanation =
@@ -220,7 +221,7 @@ fn list<T: Serialize>(
     text: &dyn Fn(&T) -> String,
 ) -> String {
     let list = ExplanationList { api_version: explain::report::API_VERSION, kind, items };
-    printed(format, &list, || items.iter().map(text).collect::<Vec<_>>().join("\n"))
+    format_output(format, &list, || items.iter().map(text).collect::<Vec<_>>().join("\n"))
 }
 
 /// Several explanations in JSON or YAML.
@@ -233,7 +234,7 @@ struct ExplanationList<'a, T> {
 }
 
 /// The error for an object that the snapshot lacks, because it does not exist or because its kind could not be read.
-fn missing(snapshot: &Snapshot, kind: Kind, name: &str, near: Vec<String>) -> ExplainError {
+fn missing_object_error(snapshot: &Snapshot, kind: Kind, name: &str, near: Vec<String>) -> ExplainError {
     let what = format!("{} {name}", kind.name());
     let unknown = snapshot.missing().find(|(missing, _)| *missing == kind);
     match unknown {

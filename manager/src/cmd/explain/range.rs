@@ -3,11 +3,11 @@
 
 use service_controllers::explain::{Kind, Question, Snapshot, Subject, range};
 
-use super::{ExplainError, load, missing, text};
+use super::{ExplainError, load, missing_object_error, text};
 use crate::args::{ExplainArgs, ExplainFlags};
 use crate::cluster::{self, Watched};
 use crate::cmd::CommandError;
-use crate::output::{printed, to_stdout};
+use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
 
 /// Returns the kind and the name, if the arguments are `KIND NAME` or `KIND/NAME` and the kind is NodePortRange or ServicePool.
@@ -39,9 +39,11 @@ pub(super) async fn run(
     input.set_node_port_range(flags.service_node_port_range);
     let question = Question { now: jiff::Timestamp::now().as_second(), ..Question::default() };
     let snapshot = input.finish(question.now);
-    let found = range::of_range(&snapshot, kind, name, &question)
-        .ok_or_else(|| missing(&snapshot, kind, name, range::similar_names(&snapshot, kind, name)))?;
-    let output =
-        printed(args.output, &found, || text::range(kind, &found, Paint::of(args.color), args.show.get()));
+    let found = range::of_range(&snapshot, kind, name, &question).ok_or_else(|| {
+        missing_object_error(&snapshot, kind, name, range::similar_names(&snapshot, kind, name))
+    })?;
+    let output = format_output(args.output, &found, || {
+        text::range(kind, &found, Paint::of(args.color), args.show.get())
+    });
     to_stdout(&output).map_err(CommandError::Output)
 }

@@ -13,7 +13,7 @@ use service_controllers::input::Input;
 use service_page::{Explainer, Later, Refused};
 use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking};
 
-use super::{ExplainError, load, missing, with_certainty};
+use super::{ExplainError, load, missing_object_error, with_certainty};
 
 /// The maximum number of explanations that are computed concurrently. Further requests wait.
 const MAX_CONCURRENT: usize = 2;
@@ -136,7 +136,7 @@ fn explanation(snapshot: &Snapshot, question: &Question) -> Result<Value, Explai
         ),
         Subject::Selected { .. } => (None, Kind::Service, String::new()),
     };
-    value.ok_or_else(|| missing(snapshot, kind, &what, explain::near_names(snapshot, subject)))
+    value.ok_or_else(|| missing_object_error(snapshot, kind, &what, explain::near_names(snapshot, subject)))
 }
 
 fn json(found: Option<impl Serialize>) -> Option<Value> {

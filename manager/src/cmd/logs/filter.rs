@@ -47,7 +47,7 @@ pub(super) struct Interruptions {
     /// The events that were printed since the object's last line.
     printed: Vec<ProcessEvent>,
     /// The latest unprinted line for each kind of event, oldest first.
-    held: Vec<(ProcessEvent, Line)>,
+    deferred: Vec<(ProcessEvent, Line)>,
     /// The number of held lines that were dropped, because a later line for the same kind of event replaced them.
     omitted: u64,
 }
@@ -56,15 +56,15 @@ impl Interruptions {
     /// Takes a line that is not about the object, and returns it if it is to be printed now.
     pub(super) fn offer(&mut self, line: Line) -> Option<Line> {
         let event = ProcessEvent::of(&line)?;
-        if self.has_matched && self.held.is_empty() && !self.printed.contains(&event) {
+        if self.has_matched && self.deferred.is_empty() && !self.printed.contains(&event) {
             self.printed.push(event);
             return Some(line);
         }
-        if let Some(index) = self.held.iter().position(|(held, _)| *held == event) {
-            self.held.remove(index);
+        if let Some(index) = self.deferred.iter().position(|(deferred, _)| *deferred == event) {
+            self.deferred.remove(index);
             self.omitted += u64::from(self.has_matched);
         }
-        self.held.push((event, line));
+        self.deferred.push((event, line));
         None
     }
 
@@ -72,7 +72,7 @@ impl Interruptions {
     pub(super) fn before_match(&mut self) -> Vec<Line> {
         self.has_matched = true;
         self.printed.clear();
-        self.held.drain(..).map(|(_, line)| line).collect()
+        self.deferred.drain(..).map(|(_, line)| line).collect()
     }
 
     /// Returns the lines to print at the end of the input, and the number of lines that were omitted.

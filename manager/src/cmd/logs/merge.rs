@@ -21,9 +21,9 @@ pub(super) struct Merge<'a> {
     inputs: Vec<Input<'a>>,
     /// The next entry of each input, by its time and the input's index. An unrecognized entry has no time and sorts
     /// first, so a stack trace stays with the line before it.
-    heads: BTreeMap<(Option<Timestamp>, usize), Entry>,
-    /// The inputs that have no entry in `heads`. They are read only when the next entry is requested, so that a line from a stream is
-    /// printed without waiting for the line after it.
+    next_entries: BTreeMap<(Option<Timestamp>, usize), Entry>,
+    /// The inputs that have no entry in `next_entries`. They are read only when the next entry is requested, so that a line from a stream
+    /// is printed without waiting for the line after it.
     to_read: Vec<usize>,
     /// The read errors. A failed input does not stop the others, because a log rotation can remove a file or leave a partial archive.
     pub(super) errors: Vec<ReadError>,
@@ -42,7 +42,7 @@ impl<'a> Merge<'a> {
                 }
             }
         }
-        Self { to_read: (0..inputs.len()).collect(), heads: BTreeMap::new(), inputs, errors }
+        Self { to_read: (0..inputs.len()).collect(), next_entries: BTreeMap::new(), inputs, errors }
     }
 
     /// Returns the oldest remaining entry, with the index and the path of the input that it came from. Calls `before_waiting` before a read
@@ -55,13 +55,13 @@ impl<'a> Merge<'a> {
             let input = &mut self.inputs[index];
             match input.reader.next_entry(&mut before_waiting) {
                 Ok(Some(entry)) => {
-                    self.heads.insert((entry.as_ref().ok().map(|line| line.time), index), entry);
+                    self.next_entries.insert((entry.as_ref().ok().map(|line| line.time), index), entry);
                 }
                 Ok(None) => {}
                 Err(source) => self.errors.push(ReadError { file: input.file.to_owned(), source }),
             }
         }
-        let ((_, index), entry) = self.heads.pop_first()?;
+        let ((_, index), entry) = self.next_entries.pop_first()?;
         self.to_read.push(index);
         Some((index, self.inputs[index].file, entry))
     }

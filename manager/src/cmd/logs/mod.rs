@@ -22,7 +22,7 @@ use self::{
     filter::{Filter, Interruptions, Match},
     history::{History, TimelineError},
     merge::Merge,
-    story::Story,
+    story::HumanFormatter,
     summary::Summary,
 };
 use super::CommandError;
@@ -85,10 +85,10 @@ pub enum SelectError {
 pub(super) async fn run(args: &LogsArgs, flags: LogsFlags, yaml: bool) -> Result<(), CommandError> {
     let (namespace, objects) = match &args.selector {
         Some(_) => {
-            let (namespace, objects) = selected(args).await?;
+            let (namespace, objects) = resolve_selector(args).await?;
             (Some(namespace), Some(objects))
         }
-        None => (args.namespace.clone(), named(args)),
+        None => (args.namespace.clone(), names_from_object_flag(args)),
     };
     let now = Timestamp::now();
     let since = flags.since.or(args.since.map(Moment::Ago)).map(|since| since.at(now));
@@ -212,7 +212,7 @@ fn print_notes(notes: impl IntoIterator<Item = String>) {
 struct Format {
     form: Form,
     /// The formatter of the default output. If it is set, it formats the recognized lines instead of `form`.
-    story: Option<Story>,
+    formatter: Option<HumanFormatter>,
     prefix: &'static str,
 }
 
@@ -223,10 +223,11 @@ impl Format {
             LinesFormat::Json => Form::Json,
             LinesFormat::Logfmt => Form::Logfmt,
         };
-        let is_story = output == LinesFormat::Text && !is_wide;
-        let story = is_story.then(|| Story::new(Paint::of(ColorMode::Auto), terminal_width()));
+        let is_default_text = output == LinesFormat::Text && !is_wide;
+        let formatter =
+            is_default_text.then(|| HumanFormatter::new(Paint::of(ColorMode::Auto), terminal_width()));
         // A JSON object is a YAML document.
-        Self { form, story, prefix: if is_yaml { "--- " } else { "" } }
+        Self { form, formatter, prefix: if is_yaml { "--- " } else { "" } }
     }
 
     fn write<'a>(
@@ -235,8 +236,8 @@ impl Format {
         lines: impl IntoIterator<Item = &'a Line>,
     ) -> io::Result<()> {
         for line in lines {
-            let text = match &mut self.story {
-                Some(story) => story.render(line),
+            let text = match &mut self.formatter {
+                Some(formatter) => formatter.render(line),
                 None => render(line, self.form),
             };
             write!(out, "{}{text}", self.prefix)?;
@@ -252,7 +253,7 @@ fn terminal_width() -> Option<usize> {
 }
 
 /// The objects that `--object` may refer to.
-fn named(args: &LogsArgs) -> Option<ObjectNames> {
+fn names_from_object_flag(args: &LogsArgs) -> Option<ObjectNames> {
     let object = args.object.clone()?;
     // `svc/web` may also mean the object `web` in the namespace `svc`, so both interpretations match.
     let is_kind = object.namespace.as_deref().is_some_and(|prefix| {
@@ -266,7 +267,7 @@ fn named(args: &LogsArgs) -> Option<ObjectNames> {
 }
 
 /// The namespace, and the Services and pods in it that match `--selector`.
-async fn selected(args: &LogsArgs) -> Result<(String, ObjectNames), CommandError> {
+async fn resolve_selector(args: &LogsArgs) -> Result<(String, ObjectNames), CommandError> {
     // Logging is started because the client logs warnings about the kubeconfig. The error is ignored, because a program that embeds this
     // command may already have started logging.
     let logging = LoggingArgs { verbosity: 0, vmodule: Vec::new(), log_format: LogFormat::Text };

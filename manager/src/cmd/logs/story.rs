@@ -17,11 +17,12 @@ use crate::{
 const POD_LISTS: [(&str, Style); 4] =
     [("left", Style::Red), ("unready", Style::Yellow), ("waiting", Style::Yellow), ("joined", Style::Green)];
 /// The fields that say why something failed. They follow the message of a warning or an error.
-const ERRORS: [&str; 2] = ["error", "why"];
+const ERROR_FIELDS: [&str; 2] = ["error", "why"];
 /// The fields that name a line's object.
-const OBJECT: [&str; 6] = ["namespace", "service", "servicecidr", "servicepool", "pool", "nodeportrange"];
+const OBJECT_FIELDS: [&str; 6] =
+    ["namespace", "service", "servicecidr", "servicepool", "pool", "nodeportrange"];
 /// The fields that only `-o wide` shows.
-const WIDE: [&str; 11] = [
+const WIDE_ONLY_FIELDS: [&str; 11] = [
     "writes",
     "versions",
     "gathering",
@@ -35,12 +36,12 @@ const WIDE: [&str; 11] = [
     "unconfirmed_ms",
 ];
 /// The fields that are also left out of a routine line about an object. A warning needs them to say where the problem is.
-const WIDE_IF_ROUTINE: [&str; 4] = ["controller", "slices", "objects", "rule"];
+const FIELDS_HIDDEN_BELOW_WARN: [&str; 4] = ["controller", "slices", "objects", "rule"];
 const INDENT: &str = "    ";
 const CONTINUATION_INDENT: &str = "      ";
 
 /// Formats the lines of one log for a person.
-pub(super) struct Story {
+pub(super) struct HumanFormatter {
     paint: Paint,
     /// The width of the terminal. In a pipe, nothing is wrapped and every entry has its date and level, for `grep` and `sort`.
     width: Option<usize>,
@@ -48,7 +49,7 @@ pub(super) struct Story {
     date: Option<Date>,
 }
 
-impl Story {
+impl HumanFormatter {
     pub(super) const fn new(paint: Paint, width: Option<usize>) -> Self {
         Self { paint, width, date: None }
     }
@@ -128,7 +129,7 @@ fn is_problem(line: &Line) -> bool {
 
 /// The line's message and its decision. For a warning or an error, the text of the error is included too.
 fn headline(line: &Line) -> String {
-    let errors = ERRORS.into_iter().filter(|_| is_problem(line));
+    let errors = ERROR_FIELDS.into_iter().filter(|_| is_problem(line));
     let details = ["decision"].into_iter().chain(errors).filter_map(|name| line.field(name));
     [line.message.as_str()].into_iter().chain(details).collect::<Vec<_>>().join(": ")
 }
@@ -139,10 +140,10 @@ fn other_fields(line: &Line) -> String {
     let is_omitted = |name: &str| {
         ["decision", "trigger", "endpoints"].contains(&name)
             || POD_LISTS.iter().any(|(list, _)| *list == name)
-            || WIDE.contains(&name)
-            || (is_problem && ERRORS.contains(&name))
-            || (has_object && OBJECT.contains(&name))
-            || (has_object && !is_problem && WIDE_IF_ROUTINE.contains(&name))
+            || WIDE_ONLY_FIELDS.contains(&name)
+            || (is_problem && ERROR_FIELDS.contains(&name))
+            || (has_object && OBJECT_FIELDS.contains(&name))
+            || (has_object && !is_problem && FIELDS_HIDDEN_BELOW_WARN.contains(&name))
     };
     let mut out = String::new();
     for (name, value) in line.fields.iter().filter(|(name, _)| !is_omitted(name)) {
@@ -156,11 +157,11 @@ mod tests {
     use super::*;
     use crate::logs::parse;
 
-    const WROTE: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready" decision="2 endpoints no longer ready; 1 slice updated, 3/100 full" endpoints="1 of 3 ready" left="web-1 (not ready: OOMKilled) at 10.0.0.1 on node-a, web-2 (terminating) at 10.0.0.2 on node-b" writes=1 slices="hello-x" versions="7->9" queued=87µs id=00c0ffee00c0ffee"#;
+    const SLICE_WRITE_LINE: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready" decision="2 endpoints no longer ready; 1 slice updated, 3/100 full" endpoints="1 of 3 ready" left="web-1 (not ready: OOMKilled) at 10.0.0.1 on node-a, web-2 (terminating) at 10.0.0.2 on node-b" writes=1 slices="hello-x" versions="7->9" queued=87µs id=00c0ffee00c0ffee"#;
 
     fn render(width: Option<usize>, lines: &[&str]) -> String {
-        let mut story = Story::new(Paint::plain(), width);
-        lines.iter().map(|line| story.render(&parse(line).unwrap())).collect()
+        let mut formatter = HumanFormatter::new(Paint::plain(), width);
+        lines.iter().map(|line| formatter.render(&parse(line).unwrap())).collect()
     }
 
     #[test]
@@ -171,7 +172,7 @@ mod tests {
     left: web-1 (not ready: OOMKilled) at 10.0.0.1 on node-a
     left: web-2 (terminating) at 10.0.0.2 on node-b
 ";
-        assert_eq!(render(None, &[WROTE]), expected);
+        assert_eq!(render(None, &[SLICE_WRITE_LINE]), expected);
     }
 
     #[test]
@@ -188,7 +189,7 @@ mod tests {
 2026-12-01 (UTC)
 00:00:00.000 leading
 ";
-        assert_eq!(render(Some(80), &[WROTE, later[0], later[1]]), expected);
+        assert_eq!(render(Some(80), &[SLICE_WRITE_LINE, later[0], later[1]]), expected);
     }
 
     #[test]
@@ -201,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_long_object_name_does_not_split_the_first_word() {
-        let text = render(Some(80), &[&WROTE.replace("demo", &"n".repeat(58))]);
+        let text = render(Some(80), &[&SLICE_WRITE_LINE.replace("demo", &"n".repeat(58))]);
         assert!(text.contains("/hello\n      wrote slices: "), "{text}");
     }
 }

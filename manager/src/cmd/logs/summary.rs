@@ -62,10 +62,15 @@ impl<'a> Summary<'a> {
         if self.read == 0 {
             notes.push(format!("warning: the input is empty; {FORMATS}"));
         }
-        let foreign: Vec<String> =
-            self.files.iter().filter(|(_, recognized)| !**recognized).map(|(file, _)| name(file)).collect();
-        if !foreign.is_empty() {
-            notes.push(format!("warning: recognized no line of {}; {FORMATS}", foreign.join(", ")));
+        let unrecognized_files: Vec<String> = self
+            .files
+            .iter()
+            .filter(|(_, recognized)| !**recognized)
+            .map(|(file, _)| display_name(file))
+            .collect();
+        if !unrecognized_files.is_empty() {
+            notes
+                .push(format!("warning: recognized no line of {}; {FORMATS}", unrecognized_files.join(", ")));
         }
         if self.omitted_by_journal > 0 {
             let count = self.omitted_by_journal;
@@ -117,6 +122,6 @@ impl<'a> Summary<'a> {
     }
 }
 
-fn name(file: &Path) -> String {
+fn display_name(file: &Path) -> String {
     if file == Path::new("-") { "standard input".to_owned() } else { file.display().to_string() }
 }

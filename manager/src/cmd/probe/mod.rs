@@ -28,7 +28,7 @@ use super::explain::{ExplainError, load};
 use crate::args::{ExplainFormat, ProbeArgs, SubjectError};
 use crate::cluster::{self, ClusterError, Watched};
 use crate::objects::live::FetchError;
-use crate::output::{printed, to_stdout};
+use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
 use crate::shutdown;
 use crate::trace::{self, TraceError};
@@ -77,10 +77,10 @@ pub(crate) enum ProbeError {
 pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
     trace::start(&args.logging, true, None)?;
     let (namespace, name) = &args.service;
-    if let Some((own, flag)) =
-        namespace.as_ref().zip(args.namespace.as_ref()).filter(|(own, flag)| own != flag)
+    if let Some((in_argument, flag)) =
+        namespace.as_ref().zip(args.namespace.as_ref()).filter(|(in_argument, flag)| in_argument != flag)
     {
-        return Err(SubjectError::Namespaces(own.clone(), flag.clone()).into());
+        return Err(SubjectError::Namespaces(in_argument.clone(), flag.clone()).into());
     }
     let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
     let namespace = namespace.as_deref().or(args.namespace.as_deref()).unwrap_or(client.default_namespace());
@@ -102,7 +102,7 @@ pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
     template.name = format!("service-probe-{:08x}", uuid::Uuid::new_v4().as_fields().0);
     (template.namespace, template.image) = (namespace.to_owned(), args.image.clone());
     template.deadline = args.timeout + DEADLINE_MARGIN;
-    template.user_is_assigned = objects::assigns_users(&client, namespace).await;
+    template.user_is_assigned = objects::assigns_user_ids(&client, namespace).await;
     if args.dry_run {
         to_stdout(&dry_run(args, &plan, &template))?;
         return Ok(true);
@@ -127,7 +127,9 @@ pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
 
     let report = probe::report(&snapshot, &question, &plan, results);
     let subject = format!("{namespace}/{name}");
-    to_stdout(&printed(args.output, &report, || text::report(&subject, &report, Paint::of(args.color))))?;
+    to_stdout(&format_output(args.output, &report, || {
+        text::report(&subject, &report, Paint::of(args.color))
+    }))?;
     Ok(!args.fail_on.is_met(&report.check))
 }
 
@@ -141,7 +143,7 @@ fn dry_run(args: &ProbeArgs, plan: &Plan, template: &Template) -> String {
         progress(&format!("This machine would connect to {target}."));
     }
     let format = if args.output == ExplainFormat::Json { args.output } else { ExplainFormat::Yaml };
-    printed(format, &json!({"apiVersion": "v1", "kind": "List", "items": items}), String::new)
+    format_output(format, &json!({"apiVersion": "v1", "kind": "List", "items": items}), String::new)
 }
 
 /// Creates the pods and collects their results. A signal never cancels the creation of a pod, because a request in flight could create the
@@ -178,7 +180,7 @@ async fn run_pods(
 async fn connect(args: &ProbeArgs, plan: &Plan, pods: &Pods<'_>) -> Result<Results, ProbeError> {
     progress(&format!("Waiting for {} to connect...", counted(plan.pods.len(), "pod")));
     let (mut results, outside) = tokio::try_join!(pods.results(plan, &plan.pods), async {
-        Ok(connect_from_here(&plan.outside).await)
+        Ok(connect_from_this_machine(&plan.outside).await)
     })?;
     if let Some(task) = plan.backend(&results.connections).filter(|_| args.inspect_backend) {
         progress(&format!("Inspecting {}...", task.client));
@@ -193,7 +195,7 @@ async fn connect(args: &ProbeArgs, plan: &Plan, pods: &Pods<'_>) -> Result<Resul
     Ok(results)
 }
 
-async fn connect_from_here(task: &Task) -> Vec<Connection> {
+async fn connect_from_this_machine(task: &Task) -> Vec<Connection> {
     let connections = task.targets.iter().map(|target| async {
         let mut connection = Connection::new(&task.client, target);
         while connection.is_pending() {

@@ -48,7 +48,7 @@ pub(super) async fn slices(
 }
 
 /// Whether OpenShift has given the namespace a range of user IDs.
-pub(crate) async fn assigns_users(client: &Client, namespace: &str) -> bool {
+pub(crate) async fn assigns_user_ids(client: &Client, namespace: &str) -> bool {
     let found =
         read::<Namespace>(client, Query::one("/api/v1/namespaces", namespace)).await.unwrap_or_default();
     found.iter().any(|namespace| namespace.annotations().contains_key("openshift.io/sa.scc.uid-range"))

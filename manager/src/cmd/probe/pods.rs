@@ -21,8 +21,8 @@ const POLL: Duration = Duration::from_millis(400);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PodError {
-    #[error("cannot {action}: {}{}", describe(source), advice(source, needs))]
-    Request { action: &'static str, needs: &'static str, source: Box<kube::Error> },
+    #[error("cannot {action}: {}{}", describe(source), advice(source, permission_hint))]
+    Request { action: &'static str, permission_hint: &'static str, source: Box<kube::Error> },
     #[error("cannot build a manifest: {0}")]
     Manifest(#[from] serde_json::Error),
     #[error("{pod} cannot be scheduled: {why} Choose other nodes with --node")]
@@ -56,8 +56,11 @@ const NEEDS_QUOTA: &str =
     "; probe needs room in the ResourceQuota for one pod on each node, and --node chooses fewer";
 const NEEDS_EPHEMERAL: &str = "; --inspect-backend needs permission to patch pods/ephemeralcontainers";
 
-fn failed(action: &'static str, needs: &'static str) -> impl FnOnce(kube::Error) -> PodError {
-    move |source| PodError::Request { action, needs, source: Box::new(source) }
+fn request_error(
+    action: &'static str,
+    permission_hint: &'static str,
+) -> impl FnOnce(kube::Error) -> PodError {
+    move |source| PodError::Request { action, permission_hint, source: Box::new(source) }
 }
 
 pub(crate) fn describe(error: &kube::Error) -> String {
@@ -72,9 +75,9 @@ pub(crate) fn is_unauthorized(error: &kube::Error) -> bool {
     is_status(error, 403) && describe(error).contains(" is forbidden: User ")
 }
 
-fn advice(error: &kube::Error, needs: &'static str) -> &'static str {
+fn advice(error: &kube::Error, permission_hint: &'static str) -> &'static str {
     if is_unauthorized(error) {
-        needs
+        permission_hint
     } else if describe(error).contains("hostNetwork") {
         NEEDS_HOST_NETWORK
     } else if describe(error).contains("exceeded quota") {
@@ -146,7 +149,9 @@ impl<'a> Pods<'a> {
     pub(crate) async fn prepare(&mut self, task: &Task) -> Result<(), PodError> {
         self.choose_resources(task).await?;
         // Nothing is created unless it can be removed. Deleting a pod that does not exist yet tests the permission to delete.
-        delete(&self.api, &self.template.pod_name(0)).await.map_err(failed("delete pods", NEEDS_PODS))?;
+        delete(&self.api, &self.template.pod_name(0))
+            .await
+            .map_err(request_error("delete pods", NEEDS_PODS))?;
         self.job_uid = self.create_job().await?;
         Ok(())
     }
@@ -207,7 +212,7 @@ impl<'a> Pods<'a> {
 
     async fn create_pod(&self, params: &PostParams, pod: Value) -> Result<(), PodError> {
         let created = self.api.create(params, &serde_json::from_value(pod)?).await;
-        created.map(drop).map_err(failed("create pods", NEEDS_PODS))
+        created.map(drop).map_err(request_error("create pods", NEEDS_PODS))
     }
 
     /// Creates the Job that removes the pods if the command is killed, and returns its UID. If the API server rejects the Job, this returns
@@ -231,7 +236,7 @@ impl<'a> Pods<'a> {
                 ));
                 Ok(None)
             }
-            Err(error) => Err(failed("create a Job", "")(error)),
+            Err(error) => Err(request_error("create a Job", "")(error)),
         }
     }
 
@@ -261,7 +266,7 @@ impl<'a> Pods<'a> {
         let pod = task.client.pod.clone().unwrap_or_default();
         let patch = Patch::Strategic(self.template.backend_patch(task));
         let patched = self.api.patch_ephemeral_containers(&pod, &PatchParams::default(), &patch).await;
-        patched.map_err(failed("add an ephemeral container", NEEDS_EPHEMERAL))?;
+        patched.map_err(request_error("add an ephemeral container", NEEDS_EPHEMERAL))?;
         let message = self.termination_message(&pod, task).await?;
         results.read(plan, task, &message).map_err(|source| PodError::Results { pod, source })
     }
@@ -270,10 +275,10 @@ impl<'a> Pods<'a> {
         let node = task.client.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
         let pod = format!("pod {name}{node}");
         loop {
-            let current = self.api.get(name).await.map_err(failed("get pods", NEEDS_PODS))?;
+            let current = self.api.get(name).await.map_err(request_error("get pods", NEEDS_PODS))?;
             let status = current.status.unwrap_or_default();
-            if let Some(ended) = ended(&pod, &status, &self.template.name) {
-                return ended;
+            if let Some(outcome) = container_outcome(&pod, &status, &self.template.name) {
+                return outcome;
             }
             if Instant::now() >= self.deadline {
                 return Err(self.timed_out(name, pod, status).await);
@@ -286,9 +291,9 @@ impl<'a> Pods<'a> {
     pub(crate) async fn running(&self, name: &str, timeout: Duration) -> Result<Pod, PodError> {
         let (pod, deadline) = (format!("pod {name} ({})", self.template.image), Instant::now() + timeout);
         loop {
-            let current = self.api.get(name).await.map_err(failed("get pods", NEEDS_PODS))?;
+            let current = self.api.get(name).await.map_err(request_error("get pods", NEEDS_PODS))?;
             let status = current.status.clone().unwrap_or_default();
-            if ended(&pod, &status, &self.template.name).transpose()?.is_some() {
+            if container_outcome(&pod, &status, &self.template.name).transpose()?.is_some() {
                 return Err(PodError::Container { pod, why: "it exited early".to_owned() });
             }
             if status.phase.as_deref() == Some("Running") && status.pod_ip.is_some() {
@@ -320,7 +325,7 @@ impl<'a> Pods<'a> {
 }
 
 /// Returns a container's termination message, or the reason why there will be none. Returns `None` while the outcome is still undecided.
-fn ended(pod: &str, status: &PodStatus, container: &str) -> Option<Result<String, PodError>> {
+fn container_outcome(pod: &str, status: &PodStatus, container: &str) -> Option<Result<String, PodError>> {
     let pod = pod.to_owned();
     let why = |reason: &Option<String>, message: &Option<String>| {
         in_a_line(
@@ -334,8 +339,10 @@ fn ended(pod: &str, status: &PodStatus, container: &str) -> Option<Result<String
     };
     let mut containers =
         status.container_statuses.iter().chain(&status.ephemeral_container_statuses).flatten();
-    let state =
-        containers.find(|own| own.name == container).and_then(|own| own.state.clone()).unwrap_or_default();
+    let state = containers
+        .find(|entry| entry.name == container)
+        .and_then(|entry| entry.state.clone())
+        .unwrap_or_default();
     if let Some(end) = state.terminated.as_ref().filter(|end| end.exit_code == 0) {
         return Some(Ok(end.message.clone().unwrap_or_default()));
     }
@@ -357,7 +364,7 @@ fn ended(pod: &str, status: &PodStatus, container: &str) -> Option<Result<String
         };
     }
     let condition =
-        status.conditions.iter().flatten().find(|own| own.reason.as_deref() == Some("Unschedulable"))?;
+        status.conditions.iter().flatten().find(|entry| entry.reason.as_deref() == Some("Unschedulable"))?;
     Some(Err(PodError::Unschedulable { pod, why: why(&condition.reason, &condition.message) }))
 }
 

@@ -12,7 +12,7 @@ use crate::cmd::check::text::findings;
 use crate::paint::{Paint, Style};
 
 /// A table with more targets than this shows only the targets with a failure.
-const ROWS: usize = 16;
+const MAX_ROWS: usize = 16;
 
 pub(super) fn report(service: &str, report: &ProbeReport, paint: Paint) -> String {
     let mut out = findings(&report.check.findings, paint) + &table(&report.connections, paint);
@@ -46,7 +46,7 @@ fn table(connections: &[Connection], paint: Paint) -> String {
         targets.entry(&connection.to).or_default().push(connection);
     }
     let all = targets.len();
-    targets.retain(|_, row| all <= ROWS || row.iter().any(|connection| connection.failed > 0));
+    targets.retain(|_, row| all <= MAX_ROWS || row.iter().any(|connection| connection.failed > 0));
 
     let heading =
         clients.iter().map(|client| (Style::Bold, client.to_string().trim_start_matches("a ").to_owned()));

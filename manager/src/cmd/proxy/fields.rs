@@ -41,12 +41,12 @@ pub struct InvalidValue {
 }
 
 #[derive(Debug)]
-struct Given {
+struct RawValue {
     text: String,
     flag: Option<&'static str>,
 }
 
-impl Given {
+impl RawValue {
     fn name(&self, path: &str) -> String {
         self.flag.map_or_else(|| path.to_owned(), |flag| format!("--{flag}"))
     }
@@ -55,7 +55,7 @@ impl Given {
 /// Values by field path, such as `conntrack.min`. A flag without a field is kept as `--name`.
 #[derive(Debug)]
 pub(super) struct Fields {
-    unread: BTreeMap<String, Given>,
+    unread: BTreeMap<String, RawValue>,
     ignored_gates: Vec<String>,
     /// The values that have been read, including defaults, as a KubeProxyConfiguration.
     pub(super) effective: Value,
@@ -88,12 +88,12 @@ impl Fields {
             value => scalar(value),
         };
         if !text.is_empty() {
-            self.unread.insert(path, Given { text, flag: None });
+            self.unread.insert(path, RawValue { text, flag: None });
         }
     }
 
     pub(super) fn set(&mut self, path: String, flag: &'static str, text: String) {
-        self.unread.insert(path, Given { text, flag: Some(flag) });
+        self.unread.insert(path, RawValue { text, flag: Some(flag) });
     }
 
     pub(super) fn has(&self, path: &str) -> bool {
@@ -109,7 +109,7 @@ impl Fields {
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<T, InvalidValue> {
         let default = default.into();
-        let given = self.unread.remove(path).unwrap_or_else(|| Given {
+        let given = self.unread.remove(path).unwrap_or_else(|| RawValue {
             text: match &default {
                 Value::String(text) => text.clone(),
                 Value::Array(_) => String::new(),
@@ -188,7 +188,7 @@ impl Fields {
                     value: given.text.clone(),
                     expected: "a mapping",
                 });
-            } else if given.flag.is_none() && !known().any(|field| field == path) {
+            } else if given.flag.is_none() && !known_fields().any(|field| field == path) {
                 unknown.push(path.clone());
             } else if given.flag.is_some() || !matches!(given.text.as_str(), "0" | "0s" | "false") {
                 ignored.push(given.name(path));
@@ -198,12 +198,12 @@ impl Fields {
     }
 }
 
-fn known() -> impl Iterator<Item = &'static str> {
+fn known_fields() -> impl Iterator<Item = &'static str> {
     ProxyFlag::fields().chain(OTHER_FIELDS)
 }
 
 fn is_section(path: &str) -> bool {
-    known().any(|field| field.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
+    known_fields().any(|field| field.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
 /// The items of a comma-separated list.

@@ -116,7 +116,7 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
     match &resolved.action {
         Action::Run => tokio::select! {
             result = Box::pin(serve(resolved)) => result?,
-            file = usable_edit(&args, flags, &text) => return Err(ProxyError::ConfigChanged(file).into()),
+            file = wait_for_valid_config_change(&args, flags, &text) => return Err(ProxyError::ConfigChanged(file).into()),
         },
         Action::DryRun => print(&dry_run(&args, resolved).await?)?,
         Action::Version => print(&format!("service-controller-manager {VERSION}\n"))?,
@@ -126,7 +126,7 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
             .map_err(|source| ProxyError::File { file: file.clone(), source })?,
         Action::ShowEndpoints(service) => print(&endpoints(service, &resolved.settings)?)?,
         Action::Cleanup => {
-            check(&resolved).await?;
+            check_backend(&resolved).await?;
             let settings = &resolved.settings;
             match &settings.proxy_name {
                 Some(name) => migrate::remove_named_rules(&settings.families, name, None).await,
@@ -183,7 +183,7 @@ fn read_config(file: &Path) -> io::Result<String> {
 /// its rules.
 ///
 /// The file is polled, which also detects when a ConfigMap volume swaps its symbolic link.
-async fn usable_edit(args: &ProxyArgs, flags: &[ProxyFlag], in_use: &str) -> PathBuf {
+async fn wait_for_valid_config_change(args: &ProxyArgs, flags: &[ProxyFlag], in_use: &str) -> PathBuf {
     let Some(file) = args.config.as_deref().filter(|file| file.is_file()) else {
         return std::future::pending().await;
     };
@@ -221,7 +221,7 @@ async fn check_restart(args: &ProxyArgs, flags: &[ProxyFlag]) -> Result<String, 
 }
 
 /// Fails if the back end is unusable, before the API server is contacted.
-async fn check(resolved: &Resolved) -> Result<(), ProxyError> {
+async fn check_backend(resolved: &Resolved) -> Result<(), ProxyError> {
     if resolved.options.backend == Backend::Iptables {
         IptablesSyncer::open(&[Family::V4]).await?;
         return Ok(());
@@ -230,7 +230,7 @@ async fn check(resolved: &Resolved) -> Result<(), ProxyError> {
 }
 
 async fn serve(resolved: Resolved) -> Result<(), CommandError> {
-    check(&resolved).await?;
+    check_backend(&resolved).await?;
     let Resolved { settings, options, place, content_type, mode, oom_score_adj, .. } = resolved;
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
     let mut registry = Registry::default();
@@ -254,7 +254,7 @@ async fn serve(resolved: Resolved) -> Result<(), CommandError> {
 
 /// The part of the preflight that needs little memory, so that a serving proxy can run it too.
 async fn check_settings(resolved: &Resolved) -> Result<(), CommandError> {
-    check(resolved).await?;
+    check_backend(resolved).await?;
     let Resolved { settings, options, place, .. } = resolved;
     let client = cluster::connect_with(place.clone(), Watched::default(), cluster::ContentType::Json).await?;
     for warning in agent::preflight(&client, settings, options).await.map_err(failed_preflight)? {

@@ -31,7 +31,7 @@ const SYNC_PERIOD: Duration = Duration::from_secs(30);
 const IPTABLES: &str = "iptables";
 const NFTABLES: &str = "nftables";
 const IPVS: &str = "ipvs";
-const EXCLUDED: &str = "ipvs.excludeCIDRs";
+const EXCLUDE_CIDRS: &str = "ipvs.excludeCIDRs";
 
 /// What the command does.
 #[derive(Debug)]
@@ -122,8 +122,8 @@ pub(super) fn resolve(
     options.forward_chain = mode != NFTABLES;
     options.ipvs.timeout = fields.duration("--ipvs-drain-timeout", "1h")?;
     // The previous proxy may have used IPVS, regardless of this proxy's mode.
-    if fields.has(EXCLUDED) {
-        match fields.read(EXCLUDED, json!([]), "comma-separated CIDRs", networks) {
+    if fields.has(EXCLUDE_CIDRS) {
+        match fields.read(EXCLUDE_CIDRS, json!([]), "comma-separated CIDRs", networks) {
             Ok(ranges) => options.ipvs.excluded = ranges,
             // kube-proxy ignores the field in its other modes, so a working file can have any value.
             Err(error) => warnings.push(error.to_string()),
@@ -310,11 +310,11 @@ fn frontends(
     let ports = fields.read("nodePortAddresses", json!([]), "CIDRs, primary, localhost or all", |text| {
         NodePorts::parse(if text.is_empty() { default } else { text })
     })?;
-    let requested = mode == NFTABLES && ports.names_loopback();
+    let requests_loopback = mode == NFTABLES && ports.names_loopback();
     let localhost = if mode == IPTABLES {
         fields.boolean("iptables.localhostNodePorts", true)?
     } else {
-        requested && localhost_gate
+        requests_loopback && localhost_gate
     };
     options.sysctls.route_localnet = localhost && ports.covers_localhost();
     options.primary_node_ports = ports.with_primary;
@@ -325,7 +325,7 @@ fn frontends(
         "nodePortAddresses lists loopback, which mode nftables does not serve; to serve 127.0.0.1, add \
          --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true"
     };
-    Ok((ports.addresses, requested.then_some(warning)))
+    Ok((ports.addresses, requests_loopback.then_some(warning)))
 }
 
 fn settings(
@@ -334,8 +334,8 @@ fn settings(
     node_port_addresses: NodePortAddresses,
     families: Vec<Family>,
 ) -> Result<Settings, InvalidValue> {
-    let mut address = |path, ip: &str, port_flag, usual: u16| {
-        let port: u16 = fields.read(port_flag, usual, "a port", |text| text.parse().ok())?;
+    let mut address = |path, ip: &str, port_flag, default_port: u16| {
+        let port: u16 = fields.read(port_flag, default_port, "a port", |text| text.parse().ok())?;
         let expected = "an IP address with an optional port";
         let address =
             fields.read(path, format!("{ip}:{port}"), expected, |text| listen_address(text, port).ok());
@@ -345,8 +345,9 @@ fn settings(
     let metrics = address("metricsBindAddress", "127.0.0.1", "--metrics-port", METRICS_PORT)?;
     // The name becomes part of a selector and of a table's name.
     let proxy_name = fields.read("--service-proxy-name", "", "a label value", |text| {
-        let plain = text.len() < 64 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-        plain.then(|| Some(text.to_owned()).filter(|name| !name.is_empty()))
+        let is_valid =
+            text.len() < 64 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+        is_valid.then(|| Some(text.to_owned()).filter(|name| !name.is_empty()))
     })?;
     let masquerade = masquerade_section(section);
     let sync_period = fields.duration(&format!("{section}.syncPeriod"), "30s")?;
@@ -387,8 +388,8 @@ fn local_traffic(fields: &mut Fields) -> Result<LocalTraffic, InvalidValue> {
     })?;
     // The name becomes a word of an nft or iptables script.
     let interface = |text: &str| {
-        let plain = text.chars().all(|c| c.is_ascii_graphic() && !"\"'\\/".contains(c));
-        (plain && (1..16).contains(&text.len())).then(|| text.to_owned())
+        let is_valid = text.chars().all(|c| c.is_ascii_graphic() && !"\"'\\/".contains(c));
+        (is_valid && (1..16).contains(&text.len())).then(|| text.to_owned())
     };
     Ok(match mode {
         DetectLocalMode::ClusterCidr if nets.is_empty() => LocalTraffic::Unknown,

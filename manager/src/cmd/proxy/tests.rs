@@ -85,7 +85,7 @@ fn the_mode_selects_the_section(#[case] mode: &str, #[case] bit: u8, #[case] ign
     32_768,
     86_400
 )]
-fn installers_get_the_defaults_of_mode_iptables(
+fn configurations_of_common_installers_get_the_defaults_of_mode_iptables(
     #[case] flags: &str,
     #[case] file: &str,
     #[case] per_core: u32,
@@ -108,7 +108,7 @@ fn installers_get_the_defaults_of_mode_iptables(
 #[case("--iptables-localhost-nodeports=false")]
 #[case("--proxy-mode=iptables --nodeport-addresses=10.0.0.0/8")]
 #[case("--proxy-mode=nftables --nodeport-addresses=0.0.0.0/0")]
-fn loopback_is_routed_only_if_node_ports_need_it(#[case] flags: &str) {
+fn route_localnet_stays_off_unless_node_ports_need_it(#[case] flags: &str) {
     assert!(!resolved(flags, "").unwrap().options.sysctls.route_localnet);
 }
 
@@ -123,7 +123,11 @@ fn loopback_is_routed_only_if_node_ports_need_it(#[case] flags: &str) {
     true
 )]
 #[case("--nodeport-addresses=all --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true", false, false)]
-fn loopback_is_served_or_reported(#[case] flags: &str, #[case] served: bool, #[case] warns: bool) {
+fn node_ports_on_loopback_are_served_or_cause_a_warning(
+    #[case] flags: &str,
+    #[case] served: bool,
+    #[case] warns: bool,
+) {
     let found = resolved(flags, "").unwrap();
     assert_eq!((found.options.sysctls.route_localnet, !found.warnings.is_empty()), (served, warns));
 }
@@ -199,7 +203,7 @@ fn empty_values_and_addresses_without_ports_are_accepted() {
 }
 
 #[test]
-fn settings_without_effect_are_named() {
+fn ignored_and_unknown_settings_are_reported() {
     let file =
         "clusterCidr: 10.0.0.0/8\nconntrack: {max: 0}\nfeatureGates: {A: false}\nipvs: {strictARP: false}";
     let found = resolved("--profiling --profiling=false --vmodule=proxier*=4", file).unwrap();
@@ -220,7 +224,11 @@ fn settings_without_effect_are_named() {
 #[case("--feature-gates=AllowServiceExternalIPs", "", "--feature-gates")]
 #[case("--probe-bind-address=127.0.0.1", "", "IP:PORT")]
 #[case("--service-proxy-name=a{b", "", "a label value")]
-fn invalid_values_are_named(#[case] flags: &str, #[case] file: &str, #[case] part: &str) {
+fn an_invalid_value_is_rejected_with_a_specific_message(
+    #[case] flags: &str,
+    #[case] file: &str,
+    #[case] part: &str,
+) {
     let error = resolved(flags, file).unwrap_err().to_string();
     assert!(error.contains(part), "{error}");
 }

@@ -12,7 +12,7 @@ use self::report::FullReport;
 use super::CommandError;
 use crate::args::{ExplainFormat, OutputFormat, RangesArgs};
 use crate::cluster::{self, Watched};
-use crate::output::{printed, to_stdout};
+use crate::output::{format_output, to_stdout};
 
 /// Prints the report. `format` overrides the output format in `args`.
 pub(super) async fn run(args: RangesArgs, format: Option<ExplainFormat>) -> Result<(), CommandError> {
@@ -35,5 +35,5 @@ pub(super) async fn run(args: RangesArgs, format: Option<ExplainFormat>) -> Resu
         OutputFormat::Text => ExplainFormat::Text,
         OutputFormat::Json => ExplainFormat::Json,
     });
-    to_stdout(&printed(format, &report, || text::render(&report))).map_err(CommandError::Output)
+    to_stdout(&format_output(format, &report, || text::render(&report))).map_err(CommandError::Output)
 }

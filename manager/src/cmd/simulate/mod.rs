@@ -16,7 +16,7 @@ use crate::args::{SimulateArgs, SimulateFlags};
 use crate::cluster::{self, Watched};
 use crate::objects::dump::DumpError;
 use crate::objects::live::FetchError;
-use crate::output::{printed, to_stdout};
+use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
 use crate::progress::Progress;
 
@@ -76,7 +76,7 @@ pub(super) async fn run(args: SimulateArgs, flags: SimulateFlags) -> Result<(), 
         check::text::findings(&checked.findings, paint) + &text::render(&simulation, paint, args.show.get())
     };
     let report = Report { simulation: &simulation, findings: &checked.findings };
-    to_stdout(&printed(args.output, &report, text)).map_err(CommandError::Output)?;
+    to_stdout(&format_output(args.output, &report, text)).map_err(CommandError::Output)?;
     if flags.fail_on.is_met(&checked) { Err(SimulateError::Findings.into()) } else { Ok(()) }
 }
 

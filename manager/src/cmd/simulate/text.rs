@@ -10,13 +10,13 @@ use service_controllers::words::counted;
 use crate::paint::{Paint, Style};
 
 /// Formats every step, followed by the gaps in the input.
-pub(super) fn render(simulation: &Simulation, paint: Paint, show: usize) -> String {
+pub(super) fn render(simulation: &Simulation, paint: Paint, max_rows: usize) -> String {
     let mut out = String::new();
     for (number, step) in simulation.steps.iter().enumerate() {
         if number > 0 {
             out += "\n";
         }
-        render_step(&mut out, step, paint, show);
+        render_step(&mut out, step, paint, max_rows);
     }
     if !simulation.unknown.is_empty() {
         let _ = writeln!(out, "\n{}", paint.text(Style::Bold, "UNKNOWN"));
@@ -27,12 +27,12 @@ pub(super) fn render(simulation: &Simulation, paint: Paint, show: usize) -> Stri
     out
 }
 
-fn render_step(out: &mut String, step: &Step, paint: Paint, show: usize) {
+fn render_step(out: &mut String, step: &Step, paint: Paint, max_rows: usize) {
     let _ = writeln!(out, "{}: {}", paint.text(Style::Bold, &step.name), totals(&step.totals));
-    for write in step.writes.iter().take(show) {
-        render_write(out, write, paint, show);
+    for write in step.writes.iter().take(max_rows) {
+        render_write(out, write, paint, max_rows);
     }
-    if let Some(more) = step.writes.len().checked_sub(show).filter(|more| *more > 0) {
+    if let Some(more) = step.writes.len().checked_sub(max_rows).filter(|more| *more > 0) {
         let _ = writeln!(out, "  and {more} more; --show {} shows all", step.writes.len());
     }
     for note in &step.notes {
@@ -40,13 +40,14 @@ fn render_step(out: &mut String, step: &Step, paint: Paint, show: usize) {
     }
 }
 
-fn render_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
+fn render_write(out: &mut String, write: &Write, paint: Paint, max_rows: usize) {
     let style = match write.verb {
         "Create" => Style::Green,
         "Delete" => Style::Red,
         _ => Style::Yellow,
     };
-    let place = if write.namespace.is_empty() { String::new() } else { format!("{}/", write.namespace) };
+    let namespace_prefix =
+        if write.namespace.is_empty() { String::new() } else { format!("{}/", write.namespace) };
     let cost = match (write.bytes, write.nodes) {
         (0, _) => String::new(),
         (bytes, 0) => format!(" ({})", size(bytes)),
@@ -58,9 +59,9 @@ fn render_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
         out,
         "  {verb} {} {}{cost}",
         write.kind,
-        printable(&format!("{place}{}: {}", write.name, write.message))
+        printable(&format!("{namespace_prefix}{}: {}", write.name, write.message))
     );
-    for line in write.lines.iter().take(show) {
+    for line in write.lines.iter().take(max_rows) {
         let style = match line.as_bytes().first() {
             Some(b'+') => Style::Green,
             Some(b'-') => Style::Red,
@@ -68,7 +69,7 @@ fn render_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
         };
         let _ = writeln!(out, "    {}", paint.text(style, line));
     }
-    if let Some(more) = write.lines.len().checked_sub(show).filter(|more| *more > 0) {
+    if let Some(more) = write.lines.len().checked_sub(max_rows).filter(|more| *more > 0) {
         let _ = writeln!(out, "    and {more} more");
     }
 }

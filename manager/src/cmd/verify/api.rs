@@ -169,7 +169,7 @@ impl Api {
     }
 
     /// Repeats an action until the timeout, even while the API server is unreachable or still loads its roles after a restart.
-    pub(super) async fn persistently(&self, action: impl AsyncFn() -> Outcome<()>) -> Outcome<()> {
+    pub(super) async fn retry_on_any_error(&self, action: impl AsyncFn() -> Outcome<()>) -> Outcome<()> {
         self.repeat_while(|_| true, action).await
     }
 

@@ -29,13 +29,13 @@ pub(super) struct Backends<'a> {
     /// The names of the current step's pods.
     started: RefCell<Vec<String>>,
     /// Why a pod could not start. Later steps report this reason immediately instead of waiting for the same failure.
-    obstacle: OnceCell<String>,
+    start_failure: OnceCell<String>,
 }
 
 impl<'a> Backends<'a> {
     pub(super) fn new(api: &'a Api, template: Template, labels: BTreeMap<String, String>) -> Self {
         let pods = Mutex::new(Pods::new(&api.client, &template, api.timeout).with_labels(labels.clone()));
-        Self { api, template, labels, pods, started: RefCell::default(), obstacle: OnceCell::new() }
+        Self { api, template, labels, pods, started: RefCell::default(), start_failure: OnceCell::new() }
     }
 
     pub(super) fn path(&self, name: &str) -> String {
@@ -60,12 +60,12 @@ impl<'a> Backends<'a> {
 
     /// Starts an unready pod for each container port, and returns the pods once they run.
     pub(super) async fn start(&self, step: &str, ports: &[u16], zone: Option<&str>) -> Outcome<Vec<Json>> {
-        if let Some(obstacle) = self.obstacle.get() {
-            return Err(Stop::Blocked(obstacle.clone()));
+        if let Some(start_failure) = self.start_failure.get() {
+            return Err(Stop::Blocked(start_failure.clone()));
         }
         let outcome = self.try_start(step, ports, zone).await;
-        if let Err(Stop::Blocked(obstacle)) = &outcome {
-            self.obstacle.get_or_init(|| obstacle.clone());
+        if let Err(Stop::Blocked(start_failure)) = &outcome {
+            self.start_failure.get_or_init(|| start_failure.clone());
         }
         outcome
     }

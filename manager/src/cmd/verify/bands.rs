@@ -77,8 +77,8 @@ impl Range {
     }
 
     /// Drops the values at either end that the API server cannot allocate, such as the network address of a ServiceCIDR.
-    fn within(self, server: &[Self]) -> Self {
-        let overlapping = server.iter().filter(|other| {
+    fn clamped_to(self, server_ranges: &[Self]) -> Self {
+        let overlapping = server_ranges.iter().filter(|other| {
             other.kind == self.kind
                 && other.lower.start < self.upper.end
                 && self.lower.start < other.upper.end
@@ -145,24 +145,24 @@ pub(super) fn port_range(first: i32, last: i32) -> Option<NodePortRange> {
 /// The ranges and rules of a cluster, and the values that were taken at the start of the run.
 pub(super) struct Bands {
     /// The ranges of the API server.
-    pub(super) server: Vec<Range>,
+    pub(super) server_ranges: Vec<Range>,
     pub(super) port_ranges: Vec<crds::NodePortRange>,
     pub(super) pools: Pools,
     /// The ranges of all pools.
     pool_ranges: Vec<Range>,
     /// The pools that select the run's Services.
-    own_pools: BTreeMap<Kind, ServicePool>,
+    selected_pools: BTreeMap<Kind, ServicePool>,
     taken: BTreeSet<Value>,
 }
 
 impl Bands {
-    pub(super) fn new(server: Vec<Range>, taken: BTreeSet<Value>) -> Self {
+    pub(super) fn new(server_ranges: Vec<Range>, taken: BTreeSet<Value>) -> Self {
         Self {
-            server,
+            server_ranges,
             port_ranges: Vec::new(),
             pools: Pools::default(),
             pool_ranges: Vec::new(),
-            own_pools: BTreeMap::new(),
+            selected_pools: BTreeMap::new(),
             taken,
         }
     }
@@ -181,24 +181,24 @@ impl Bands {
             let name =
                 self.pools.names().find(|(id, _)| membership.pool(kind) == Some(*id)).map(|(_, name)| name);
             let pool = pools.iter().find(|pool| pool.metadata.name.as_deref() == name);
-            self.own_pools.extend(pool.map(|pool| (kind, pool.clone())));
+            self.selected_pools.extend(pool.map(|pool| (kind, pool.clone())));
         }
         let cooling = pools.iter().flat_map(|pool| &pool.status).flat_map(|status| &status.cooling_down);
         self.taken.extend(cooling.filter_map(|cooling| Value::parse(&cooling.value)));
     }
 
-    pub(super) fn own_pool(&self, kind: Kind) -> Option<&ServicePool> {
-        self.own_pools.get(&kind)
+    pub(super) fn selected_pool(&self, kind: Kind) -> Option<&ServicePool> {
+        self.selected_pools.get(&kind)
     }
 
-    pub(super) fn own_pool_name(&self, kind: Kind) -> Option<&str> {
-        self.own_pool(kind)?.metadata.name.as_deref()
+    pub(super) fn selected_pool_name(&self, kind: Kind) -> Option<&str> {
+        self.selected_pool(kind)?.metadata.name.as_deref()
     }
 
     /// The ranges from which the run's Services should get values of this kind.
     pub(super) fn ranges(&self, kind: Kind) -> Vec<Range> {
-        let mut ranges: Vec<Range> = if let Some(pool) = self.own_pool(kind) {
-            Range::of_pool(pool).into_iter().map(|range| range.within(&self.server)).collect()
+        let mut ranges: Vec<Range> = if let Some(pool) = self.selected_pool(kind) {
+            Range::of_pool(pool).into_iter().map(|range| range.clamped_to(&self.server_ranges)).collect()
         } else {
             let dynamic =
                 self.port_ranges.iter().map(|range| &range.spec).filter(|spec| spec.role == Role::Dynamic);
@@ -206,7 +206,7 @@ impl Bands {
                 .filter_map(|spec| {
                     Some(Range::of_ports(port_range(spec.first_port, spec.last_port)?, spec.lower_band))
                 })
-                .chain(self.server.iter().cloned())
+                .chain(self.server_ranges.iter().cloned())
                 .collect()
         };
         let mut names = BTreeSet::new();
@@ -217,15 +217,15 @@ impl Bands {
     /// Whether a value is in a range of the API server, and belongs to the same pool as the run's Services. If those Services have no pool,
     /// the value must not belong to any pool.
     fn is_usable(&self, value: Value) -> bool {
-        self.server.iter().any(|range| range.contains(value))
-            && self.pools.pool_of(value) == self.own_pool_name(value.kind())
+        self.server_ranges.iter().any(|range| range.contains(value))
+            && self.pools.pool_of(value) == self.selected_pool_name(value.kind())
     }
 
     /// The usable values of a band. The band is cut into parts wherever another range begins or ends. Checking the first value of a part
     /// then shows whether the whole part is usable, however large it is.
     fn usable<'a>(&'a self, range: &Range, band: Band, seed: u32) -> impl Iterator<Item = Value> + use<'a> {
         let (kind, numbers) = (range.kind, range.band(band));
-        let others = self.server.iter().chain(&self.pool_ranges).filter(|other| other.kind == kind);
+        let others = self.server_ranges.iter().chain(&self.pool_ranges).filter(|other| other.kind == kind);
         let bounds = others.flat_map(|other| [other.lower.start, other.upper.end]);
         let mut cuts: BTreeSet<u128> = bounds.filter(|bound| numbers.contains(bound)).collect();
         cuts.extend([numbers.start, numbers.end]);
@@ -239,11 +239,11 @@ impl Bands {
     /// The name of the pool of the run's Services, if that pool has no usable value of this kind.
     pub(super) fn unusable_pool(&self, kind: Kind) -> Option<&str> {
         // The API server's node port range may be unknown, because a policy can deny the request that reveals it.
-        let is_server_known = self.server.iter().any(|range| range.kind == kind);
+        let is_server_known = self.server_ranges.iter().any(|range| range.kind == kind);
         let has_values = |range: &Range| {
             self.usable(range, Band::Upper, 0).chain(self.usable(range, Band::Lower, 0)).next().is_some()
         };
-        self.own_pool_name(kind).filter(|_| is_server_known && !self.ranges(kind).iter().any(has_values))
+        self.selected_pool_name(kind).filter(|_| is_server_known && !self.ranges(kind).iter().any(has_values))
     }
 
     /// Whether a value is unused, and no rule sets it aside for other Services.
@@ -251,11 +251,11 @@ impl Bands {
         !self.taken.contains(&value)
             && self.is_usable(value)
             && self.pools.reserved_for(value).is_none()
-            && !self.is_withheld(value)
+            && !self.is_excluded_by_port_range(value)
     }
 
     /// Whether a NodePortRange keeps the value from automatic allocation.
-    fn is_withheld(&self, value: Value) -> bool {
+    fn is_excluded_by_port_range(&self, value: Value) -> bool {
         let Value::Port(port) = value else { return false };
         let mut specs = self.port_ranges.iter().map(|range| &range.spec);
         specs.any(|spec| {
@@ -279,8 +279,8 @@ impl Bands {
         })
     }
 
-    pub(super) fn cools_down(&self, kind: Kind) -> bool {
-        self.own_pool(kind).is_some_and(|pool| pool.spec.cool_down_seconds > 0)
+    pub(super) fn has_cool_down(&self, kind: Kind) -> bool {
+        self.selected_pool(kind).is_some_and(|pool| pool.spec.cool_down_seconds > 0)
     }
 
     pub(super) fn mark_taken(&mut self, value: Value) {
@@ -294,12 +294,13 @@ impl Bands {
 
     /// Describes the shortage, if fewer values are free than a run needs.
     pub(super) fn shortage(&self, kind: Kind) -> Option<String> {
-        let needed = if self.cools_down(kind) { HEADROOM_WITH_COOL_DOWN } else { HEADROOM };
+        let needed = if self.has_cool_down(kind) { HEADROOM_WITH_COOL_DOWN } else { HEADROOM };
         // Ranges may overlap.
         let mut seen = BTreeSet::new();
         let free = self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0));
         let count = free.filter(|value| seen.insert(*value)).take(needed).count();
-        let pool = self.own_pool_name(kind).map(|pool| format!(" in ServicePool {pool}")).unwrap_or_default();
+        let pool =
+            self.selected_pool_name(kind).map(|pool| format!(" in ServicePool {pool}")).unwrap_or_default();
         (count < needed).then(|| {
             format!(
                 "fewer than {needed} {} are free{pool}, which is too few to test their allocation",
@@ -309,13 +310,13 @@ impl Bands {
     }
 
     /// Whether automatic allocation may choose this value. The allocator uses a range's lower band only when the upper band runs out.
-    pub(super) fn may_be_chosen(&self, value: Value) -> bool {
+    pub(super) fn may_be_auto_allocated(&self, value: Value) -> bool {
         let is_running_out = |range: &Range| {
             self.usable(range, Band::Upper, 0).filter(|value| self.is_free(*value)).nth(HEADROOM).is_none()
         };
         let allows = |range: &Range| {
             range.band_contains(Band::Upper, value) || (range.contains(value) && is_running_out(range))
         };
-        !self.is_withheld(value) && self.ranges(value.kind()).iter().any(allows)
+        !self.is_excluded_by_port_range(value) && self.ranges(value.kind()).iter().any(allows)
     }
 }

@@ -13,7 +13,7 @@ use super::scratch;
 use super::services::Services;
 use super::survey::Survey;
 use crate::args::VerifyArgs;
-use crate::cmd::probe::objects::assigns_users;
+use crate::cmd::probe::objects::assigns_user_ids;
 
 /// The cluster removes the pods of a killed run after this multiple of `--timeout`, which is longer than the steps that use the pods can
 /// take.
@@ -30,7 +30,7 @@ pub(super) struct Context<'a> {
     /// Chooses the values that the steps request.
     pub(super) seed: u32,
     /// The first reason why the run could not test something that applies to the cluster. The run then cannot pass.
-    pub(super) first_obstacle: std::cell::OnceCell<String>,
+    pub(super) first_blocked_reason: std::cell::OnceCell<String>,
     survey: OnceCell<Outcome<Survey>>,
 }
 
@@ -46,7 +46,7 @@ impl<'a> Context<'a> {
         (template.name, template.namespace) = ("backend".to_owned(), name_of(namespace).to_owned());
         template.image.clone_from(&args.image);
         template.deadline = args.timeout * POD_LIFETIME_IN_TIMEOUTS;
-        template.user_is_assigned = assigns_users(&api.client, name_of(namespace)).await;
+        template.user_is_assigned = assigns_user_ids(&api.client, name_of(namespace)).await;
         let labels = scratch::labels(name_of(namespace), &args.labels);
         Self {
             args,
@@ -57,7 +57,7 @@ impl<'a> Context<'a> {
             services: Services::new(api, controllers, name_of(namespace), labels.clone()),
             backends: Backends::new(api, template, labels),
             seed: uuid::Uuid::new_v4().as_fields().0,
-            first_obstacle: std::cell::OnceCell::new(),
+            first_blocked_reason: std::cell::OnceCell::new(),
             survey: OnceCell::new(),
         }
     }
@@ -65,8 +65,8 @@ impl<'a> Context<'a> {
     /// Returns the survey of how the cluster allocates. The survey is made when a step first needs it, so a cluster that rejects Services
     /// fails individual steps instead of the whole run.
     pub(super) async fn survey(&self) -> Outcome<&Survey> {
-        let take = || Survey::take(self.api, &self.services, self.installed, self.namespace);
-        self.survey.get_or_init(take).await.as_ref().map_err(Stop::clone)
+        let discover = || Survey::discover(self.api, &self.services, self.installed, self.namespace);
+        self.survey.get_or_init(discover).await.as_ref().map_err(Stop::clone)
     }
 
     /// The survey for a step that allocates. Blocks the step if it could take the last addresses of a range or pool.
@@ -78,16 +78,16 @@ impl<'a> Context<'a> {
         }
     }
 
-    pub(super) fn note_obstacle(&self, reason: &str) {
-        self.first_obstacle.get_or_init(|| reason.to_owned());
+    pub(super) fn record_blocked_reason(&self, reason: &str) {
+        self.first_blocked_reason.get_or_init(|| reason.to_owned());
     }
 
     /// Appends a note to a step's description if node ports were not tested. The run can then pass only if the reason is a policy that
     /// forbids node ports, and not a shortage.
-    pub(super) fn qualify(&self, survey: &Survey, detail: String) -> String {
-        let Some(obstacle) = &survey.node_port_obstacle else { return detail };
-        if let Stop::Blocked(shortage) = obstacle {
-            self.note_obstacle(shortage);
+    pub(super) fn note_untested_node_ports(&self, survey: &Survey, detail: String) -> String {
+        let Some(restriction) = &survey.node_port_restriction else { return detail };
+        if let Stop::Blocked(shortage) = restriction {
+            self.record_blocked_reason(shortage);
         }
         format!("{detail} (node ports were not tested)")
     }

@@ -20,7 +20,7 @@ const SHORTEST_WAIT_IN_A_LAB: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy)]
 enum State {
     Responded,
-    Silent,
+    TimedOut,
 }
 
 pub(super) struct Controllers<'a> {
@@ -44,7 +44,7 @@ impl<'a> Controllers<'a> {
         let state = self.states.borrow().get(&controller).copied();
         match state {
             Some(State::Responded) => self.api.eventually(check).await,
-            Some(State::Silent) => Err(Stop::Blocked(format!("{} did not respond", controller.name()))),
+            Some(State::TimedOut) => Err(Stop::Blocked(format!("{} did not respond", controller.name()))),
             None => self.wait_for_first_response(controller, check).await,
         }
     }
@@ -64,7 +64,7 @@ impl<'a> Controllers<'a> {
                 Ok(result)
             }
             Err(Stop::Fail { expected, seen }) => {
-                self.states.borrow_mut().insert(controller, State::Silent);
+                self.states.borrow_mut().insert(controller, State::TimedOut);
                 Err(Stop::fail(expected, format!("{seen}; {}", self.advice(controller))))
             }
             Err(stop) => Err(stop),

@@ -32,13 +32,13 @@ use self::claims::ClaimWarning;
 use self::context::Context;
 use self::controllers::Controllers;
 use self::installed::Installed;
-use self::outcome::{Outcome, Stop, listed};
+use self::outcome::{Outcome, Stop, comma_separated};
 use self::report::{Report, StepReport, Verdict};
 use self::steps::{STEPS, Step};
 use super::probe::progress;
 use crate::args::{ColorMode, Controller, ExplainFormat, VerifyArgs, VerifyFormat};
 use crate::cluster::{self, ClusterError, Watched};
-use crate::output::{printed, to_stdout};
+use crate::output::{format_output, to_stdout};
 use crate::paint::Paint;
 use crate::shutdown;
 use crate::trace::{self, TraceError};
@@ -53,7 +53,7 @@ const NAMESPACE_REMOVAL_IN_A_LAB: Duration = Duration::from_secs(3);
 pub(crate) enum VerifyError {
     #[error(transparent)]
     Trace(#[from] TraceError),
-    #[error("there is no step {:?}; the steps are {}", .0, listed(STEPS.iter().map(|step| step.name)))]
+    #[error("there is no step {:?}; the steps are {}", .0, comma_separated(STEPS.iter().map(|step| step.name)))]
     UnknownStep(String),
     #[error("the step {step} {reason}")]
     MissingFlag { step: &'static str, reason: &'static str },
@@ -75,7 +75,7 @@ pub(crate) enum VerifyError {
 pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
     trace::start(&args.logging, true, None)?;
     if args.cleanup {
-        scratch::remove_killed(&connect(args).await?, &args.labels).await?;
+        scratch::remove_killed_runs(&connect(args).await?, &args.labels).await?;
         return Ok(true);
     }
     let (start, mut report) = (Instant::now(), Report::default());
@@ -87,8 +87,8 @@ pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
     }
     match args.output {
         VerifyFormat::Text => {}
-        VerifyFormat::Json => to_stdout(&printed(ExplainFormat::Json, &report, String::new))?,
-        VerifyFormat::Yaml => to_stdout(&printed(ExplainFormat::Yaml, &report, String::new))?,
+        VerifyFormat::Json => to_stdout(&format_output(ExplainFormat::Json, &report, String::new))?,
+        VerifyFormat::Yaml => to_stdout(&format_output(ExplainFormat::Yaml, &report, String::new))?,
         VerifyFormat::Junit => to_stdout(&report.junit())?,
     }
     result.map(|()| report.failed == 0)
@@ -126,7 +126,7 @@ fn select(args: &VerifyArgs) -> Result<Vec<&'static Step>, VerifyError> {
 }
 
 /// Why the command line leaves out a selected step, if it does.
-fn exclusion(args: &VerifyArgs, step: &Step) -> Option<&'static str> {
+fn skip_reason(args: &VerifyArgs, step: &Step) -> Option<&'static str> {
     if args.skip.iter().any(|name| name == step.name) {
         Some("excluded by --skip")
     } else {
@@ -140,7 +140,7 @@ async fn verify(args: &VerifyArgs, report: &mut Report) -> Result<(), VerifyErro
     let result = run_in_namespace(args, &steps, report).await;
     report.has_started = !report.steps.is_empty();
     for step in steps.iter().skip(report.steps.len()) {
-        let reason = exclusion(args, step).unwrap_or("the run ended early").to_owned();
+        let reason = skip_reason(args, step).unwrap_or("the run ended early").to_owned();
         let skipped = StepReport { name: step.name, verdict: Verdict::Skip { reason }, seconds: 0.0 };
         if report.has_started {
             record(args, report, skipped);
@@ -157,7 +157,7 @@ async fn run_in_namespace(
     report: &mut Report,
 ) -> Result<(), VerifyError> {
     let api = connect(args).await?;
-    let enabled = steps.iter().filter(|step| exclusion(args, step).is_none());
+    let enabled = steps.iter().filter(|step| skip_reason(args, step).is_none());
     permissions::check(&api, enabled.flat_map(|step| step.permissions)).await?;
     let installed = Installed::find(&api).await?;
     let name = scratch::new_name();
@@ -191,13 +191,13 @@ async fn run_in_namespace(
 async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) -> Outcome<()> {
     let Context { args, api, namespace, .. } = context;
     if let Some(now) = scratch::created_at(namespace)
-        && let Err(error) = scratch::remove_expired(api, now).await
+        && let Err(error) = scratch::remove_expired_runs(api, now).await
     {
         progress(&format!("warning: cannot remove what an earlier run left behind: {error}"));
     }
     for step in steps {
         let start = Instant::now();
-        let outcome = match exclusion(args, step) {
+        let outcome = match skip_reason(args, step) {
             Some(reason) => Err(Stop::skip(reason)),
             None => (step.run)(context).await,
         };
@@ -213,10 +213,10 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
             Ok(detail) => Verdict::Pass { detail },
             Err(Stop::Skip(reason)) => Verdict::Skip { reason },
             Err(Stop::Fail { expected, seen }) => {
-                Verdict::Fail { expected, seen, next: step.next(context.installed.is_lab) }
+                Verdict::Fail { expected, seen, next: step.suggested_command(context.installed.is_lab) }
             }
             Err(Stop::Blocked(reason)) => {
-                context.note_obstacle(&reason);
+                context.record_blocked_reason(&reason);
                 Verdict::Skip { reason }
             }
             Err(abort @ Stop::Abort(_)) => return Err(abort),
@@ -226,8 +226,8 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
         scratch::release_values(api, name_of(namespace)).await?;
     }
     // After a failed step, the cluster is known to be broken, whatever the blocked steps would have shown.
-    match context.first_obstacle.get() {
-        Some(obstacle) if report.failed == 0 => Err(Stop::Blocked(obstacle.clone())),
+    match context.first_blocked_reason.get() {
+        Some(why) if report.failed == 0 => Err(Stop::Blocked(why.clone())),
         _ => Ok(()),
     }
 }
@@ -246,7 +246,7 @@ async fn clean_up(
     installed: &Installed,
     name: &str,
 ) -> Result<(), VerifyError> {
-    let removed = api.persistently(async || scratch::remove(api, name).await).await;
+    let removed = api.retry_on_any_error(async || scratch::remove(api, name).await).await;
     removed.map_err(|source| VerifyError::Cleanup { namespace: name.to_owned(), source })?;
     let wait = async |collection: &str, timeout: Duration, controller: Controller| {
         if let Err(error) = api.with_timeout(timeout).wait_until_gone(&format!("{collection}/{name}")).await {

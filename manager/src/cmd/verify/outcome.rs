@@ -38,7 +38,7 @@ pub(super) fn ensure(holds: bool, expected: impl Into<String>, seen: impl Into<S
 }
 
 /// The items with commas between them, or `none`.
-pub(super) fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
+pub(super) fn comma_separated(items: impl IntoIterator<Item = impl Display>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     if items.is_empty() { "none".to_owned() } else { items.join(", ") }
 }

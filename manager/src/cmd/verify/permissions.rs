@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use serde_json::json;
 
 use super::api::Api;
-use super::outcome::{Outcome, Stop, listed};
+use super::outcome::{Outcome, Stop, comma_separated};
 
 /// Verbs, and a resource in the form `resource[.group][/subresource]`.
 pub(super) type Permission = (&'static [&'static str], &'static str);
@@ -40,7 +40,7 @@ pub(super) async fn check(api: &Api, of_steps: impl Iterator<Item = &'static Per
     }
     Err(Stop::Abort(format!(
         "verify lacks the cluster-wide permission to {}; ask an administrator for it, or use another --context",
-        listed(missing)
+        comma_separated(missing)
     )))
 }
 

@@ -77,12 +77,14 @@ pub(super) async fn check_active(api: &Api, name: &str) -> Outcome<()> {
 
 /// Deletes the objects of a run that hold addresses and ports.
 pub(super) async fn release_values(api: &Api, name: &str) -> Outcome<()> {
-    let own = |path: &str| {
+    let query_for_run = |path: &str| {
         (path.to_owned(), Query::list(path).selected("labelSelector", &format!("{RUN_LABEL}={name}")))
     };
-    for (path, query) in
-        [own(&format!("{NAMESPACES}/{name}/services")), own(SERVICE_POOLS), own(SERVICE_CIDRS)]
-    {
+    for (path, query) in [
+        query_for_run(&format!("{NAMESPACES}/{name}/services")),
+        query_for_run(SERVICE_POOLS),
+        query_for_run(SERVICE_CIDRS),
+    ] {
         for object in api.list::<Json>(query).await? {
             api.delete(&format!("{path}/{}", name_of(&object))).await?;
         }
@@ -98,7 +100,7 @@ pub(super) async fn remove(api: &Api, name: &str) -> Outcome<()> {
 
 /// Removes the runs that expired before `now`. Returns the namespace of each remaining run, with the time at which it will expire unless
 /// the run extends its lifetime.
-pub(super) async fn remove_expired(api: &Api, now: i64) -> Outcome<Vec<(String, i64)>> {
+pub(super) async fn remove_expired_runs(api: &Api, now: i64) -> Outcome<Vec<(String, i64)>> {
     let mut remaining = Vec::new();
     let list = api.get(&format!("{NAMESPACES}?labelSelector={RUN_LABEL}")).await?;
     for namespace in items(&list["items"]) {
@@ -116,13 +118,13 @@ pub(super) async fn remove_expired(api: &Api, now: i64) -> Outcome<Vec<(String, 
 }
 
 /// Removes all killed runs, which means waiting until every run has either extended its lifetime or expired.
-pub(super) async fn remove_killed(api: &Api, extra_labels: &[(String, String)]) -> Outcome<()> {
+pub(super) async fn remove_killed_runs(api: &Api, extra_labels: &[(String, String)]) -> Outcome<()> {
     let sweep = async || {
         let sample =
             api.create(&format!("{NAMESPACES}?dryRun=All"), &manifest(&new_name(), extra_labels)).await?;
         let now =
             created_at(&sample).ok_or_else(|| Stop::fail("the API server's time", "no creationTimestamp"))?;
-        remove_expired(api, now).await
+        remove_expired_runs(api, now).await
     };
     let mut undecided = sweep().await?;
     for (name, _) in &undecided {

@@ -159,7 +159,7 @@ pub(super) fn values_of_kind(service: &Json, kind: Kind) -> Vec<Value> {
 }
 
 /// The spec of a Service that gets any value of this kind. It asks for one IP family, because admission may default to two.
-pub(super) fn needing(kind: Kind) -> Json {
+pub(super) fn spec_needing(kind: Kind) -> Json {
     let mut spec = match kind {
         Kind::V4 => json!({"ipFamilies": ["IPv4"]}),
         Kind::V6 => json!({"ipFamilies": ["IPv6"]}),
@@ -170,8 +170,8 @@ pub(super) fn needing(kind: Kind) -> Json {
 }
 
 /// The spec of a Service that requests this value.
-pub(super) fn requesting(value: Value) -> Json {
-    let mut spec = needing(value.kind());
+pub(super) fn spec_requesting(value: Value) -> Json {
+    let mut spec = spec_needing(value.kind());
     match value {
         Value::Address(address) => spec["clusterIP"] = address.to_string().into(),
         Value::Port(port) => spec["ports"] = json!([{"port": 80, "nodePort": port}]),
@@ -180,6 +180,6 @@ pub(super) fn requesting(value: Value) -> Json {
 }
 
 /// The spec of a Service that selects the pods of a step in all of the cluster's IP families, and needs no value.
-pub(super) fn headless(step: &str) -> Json {
+pub(super) fn headless_spec(step: &str) -> Json {
     json!({"clusterIP": "None", "ipFamilyPolicy": "PreferDualStack", "selector": {STEP_LABEL: step}})
 }

@@ -13,7 +13,7 @@ use super::api::{Api, NODE_PORT_RANGES, SERVICE_CIDRS, SERVICE_POOLS, items, tex
 use super::bands::{Band, Bands, HEADROOM_WITH_COOL_DOWN, MAX_HELD, Range, port_range};
 use super::installed::Installed;
 use super::outcome::{Outcome, Stop};
-use super::services::{Services, headless, requesting, values};
+use super::services::{Services, headless_spec, spec_requesting, values};
 
 /// The beta API of ServiceCIDRs, which some providers enabled before Kubernetes 1.33.
 const BETA_SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1beta1/servicecidrs";
@@ -31,38 +31,38 @@ pub(super) struct Survey {
     /// Empty before Kubernetes 1.33.
     pub(super) service_cidrs: Vec<Json>,
     /// Whether the API server stores Services without values, and leaves them to the allocation controller.
-    pub(super) allocates_later: bool,
+    pub(super) allocates_asynchronously: bool,
     pub(super) bands: Bands,
     /// Why the run cannot use node ports: `Stop::Skip` if a policy forbids them, or `Stop::Blocked` if too few are free. The steps then
     /// test only cluster IPs.
-    pub(super) node_port_obstacle: Option<Stop>,
+    pub(super) node_port_restriction: Option<Stop>,
 }
 
 impl Survey {
-    pub(super) async fn take(
+    pub(super) async fn discover(
         api: &Api,
         services: &Services<'_>,
         installed: &Installed,
         namespace: &Json,
     ) -> Outcome<Self> {
-        let sample = services.dry_run(&services.manifest("survey", headless("none"))).await?;
+        let sample = services.dry_run(&services.manifest("survey", headless_spec("none"))).await?;
         let families: Vec<Kind> = items(&sample["spec"]["ipFamilies"])
             .filter_map(|family| Family::parse(text(family)))
             .map(Kind::of)
             .collect();
         let primary = *families.first().ok_or_else(|| Stop::fail("IP families in a new Service", "none"))?;
         let plain = services.dry_run(&services.manifest("survey", json!({}))).await;
-        let allocates_later = plain.is_ok_and(|service| values(&service).is_empty());
+        let allocates_asynchronously = plain.is_ok_and(|service| values(&service).is_empty());
 
         let service_cidrs: Vec<Json> = api.list(Query::list(SERVICE_CIDRS)).await?;
         let port_ranges: Vec<crds::NodePortRange> = api.list(Query::list(NODE_PORT_RANGES)).await?;
-        let mut server = if service_cidrs.is_empty() {
-            older_address_ranges(api, services, &families).await?
+        let mut server_ranges = if service_cidrs.is_empty() {
+            address_ranges_before_1_33(api, services, &families).await?
         } else {
             usable_ranges(&service_cidrs)
         };
         let mut denial = node_port_denial(services).await?;
-        let ports = if allocates_later {
+        let ports = if allocates_asynchronously {
             port_ranges
                 .iter()
                 .filter(|range| range.metadata.deletion_timestamp.is_none())
@@ -79,10 +79,10 @@ impl Survey {
                 ranges => ranges?,
             }
         };
-        server.extend(ports.into_iter().map(|ports| Range::of_ports(ports, None)));
+        server_ranges.extend(ports.into_iter().map(|ports| Range::of_ports(ports, None)));
 
         let existing: Vec<Service> = api.list(Query::all::<Service>()).await?;
-        let mut bands = Bands::new(server, existing.iter().flat_map(values_of).collect());
+        let mut bands = Bands::new(server_ranges, existing.iter().flat_map(values_of).collect());
         if installed.enforces_pools() {
             let mut pools: Vec<crds::ServicePool> = api.list(Query::list(SERVICE_POOLS)).await?;
             if service_cidrs.is_empty() {
@@ -98,17 +98,17 @@ impl Survey {
                 find_cooling_values(services, &mut bands, kind).await?;
             }
         }
-        let node_port_obstacle =
+        let node_port_restriction =
             denial.map(Stop::Skip).or_else(|| bands.shortage(Kind::Port).map(Stop::Blocked));
-        Ok(Self { primary, families, service_cidrs, allocates_later, bands, node_port_obstacle })
+        Ok(Self { primary, families, service_cidrs, allocates_asynchronously, bands, node_port_restriction })
     }
 
     pub(super) fn uses_node_ports(&self) -> bool {
-        self.node_port_obstacle.is_none()
+        self.node_port_restriction.is_none()
     }
 
     pub(super) fn require_node_ports(&self) -> Outcome<()> {
-        self.node_port_obstacle.clone().map_or(Ok(()), Err)
+        self.node_port_restriction.clone().map_or(Ok(()), Err)
     }
 
     /// The kinds of values that the run uses: the IP families, and then node ports.
@@ -117,7 +117,7 @@ impl Survey {
     }
 
     /// The spec of a Service that gets one value of each kind that the run uses.
-    pub(super) fn needing_every_kind(&self) -> Json {
+    pub(super) fn spec_needing_every_kind(&self) -> Json {
         let service_type = if self.uses_node_ports() { "NodePort" } else { "ClusterIP" };
         json!({"type": service_type, "ipFamilyPolicy": "PreferDualStack"})
     }
@@ -129,8 +129,8 @@ impl Survey {
         Ok(())
     }
 
-    pub(super) fn server_has(&self, value: Value) -> bool {
-        self.bands.server.iter().any(|range| range.contains(value))
+    pub(super) fn is_in_server_range(&self, value: Value) -> bool {
+        self.bands.server_ranges.iter().any(|range| range.contains(value))
     }
 }
 
@@ -155,14 +155,14 @@ async fn node_port_denial(services: &Services<'_>) -> Outcome<Option<String>> {
 ///
 /// A pool's status lists these values only while the ledger runs. Without this check, repeated runs could use up the pool.
 async fn find_cooling_values(services: &Services<'_>, bands: &mut Bands, kind: Kind) -> Outcome<()> {
-    if !bands.cools_down(kind) {
+    if !bands.has_cool_down(kind) {
         return Ok(());
     }
     let free = bands.free(kind, Band::Lower, 0).chain(bands.free(kind, Band::Upper, 0));
     let candidates: Vec<Value> = free.take(MAX_DRY_RUNS).collect();
     let mut admitted = 0;
     for value in candidates {
-        match services.try_dry_run(&services.manifest("survey", requesting(value))).await {
+        match services.try_dry_run(&services.manifest("survey", spec_requesting(value))).await {
             Ok(Ok(_)) => admitted += 1,
             Ok(Err(rejection)) if rejection.code < 500 => bands.mark_taken(value),
             Ok(Err(rejection)) => return Err(rejection.into()),
@@ -186,7 +186,11 @@ fn usable_ranges(service_cidrs: &[Json]) -> Vec<Range> {
     usable.flat_map(prefixes).map(Range::of_prefix).collect()
 }
 
-async fn older_address_ranges(api: &Api, services: &Services<'_>, families: &[Kind]) -> Outcome<Vec<Range>> {
+async fn address_ranges_before_1_33(
+    api: &Api,
+    services: &Services<'_>,
+    families: &[Kind],
+) -> Outcome<Vec<Range>> {
     let mut ranges = usable_ranges(&api.list(Query::list(BETA_SERVICE_CIDRS)).await?);
     if ranges.is_empty() {
         for family in families {

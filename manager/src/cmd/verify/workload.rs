@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 
 use super::api::{is_ready, items, name_of, text};
-use super::outcome::listed;
+use super::outcome::comma_separated;
 
 /// Limits the message for a DaemonSet that fails on every node of a large cluster.
 const MAX_NAMED_PODS: usize = 5;
@@ -32,7 +32,7 @@ pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str
     let old = count("replicas").saturating_sub(count("updatedReplicas"));
     let rolls_out = workload["spec"]["updateStrategy"]["type"] != "OnDelete";
     if !unready.is_empty() {
-        Err(format!("{summary}, and unready: {}", listed(unready)))
+        Err(format!("{summary}, and unready: {}", comma_separated(unready)))
     } else if ready == 0 {
         Err(summary)
     } else if nodes_without_pod > 0 {

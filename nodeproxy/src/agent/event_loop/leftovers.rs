@@ -53,8 +53,8 @@ impl Agent {
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         let is_replaced = self.handover.role() == Role::Serving
             && self.takeover != Takeover::Partial
-            && self.started.is_some()
-            && !self.unmigrated.iter().any(|family| self.cluster.has_services(*family));
+            && self.first_synced_at.is_some()
+            && !self.families_to_migrate.iter().any(|family| self.cluster.has_services(*family));
         let protected = drain.protect(known);
         // A drain ends immediately if its protective rules are missing. So the drain does not advance after a kernel error, which may only
         // be an interrupted read.
@@ -68,7 +68,7 @@ impl Agent {
     }
 
     /// Ends or cancels the drain, depending on whether kube-proxy may use IPVS. Call this once another proxy serves the node.
-    pub(super) fn yield_drain(&mut self) {
+    pub(super) fn end_or_cancel_drain(&mut self) {
         let result = match (self.drain.take(), self.handover.kube_proxy_may_use_ipvs()) {
             // In mode `iptables`, kube-proxy would never delete the virtual servers.
             (Some(drain), Some(false)) => drain.end(),
@@ -99,7 +99,8 @@ impl Agent {
         }
         let (mark, append) = (self.settings.rules.mark, is_start && self.appends_jump);
         // A family that could not be synced keeps the previous proxy's rules unchanged.
-        for &family in self.settings.families.iter().filter(|family| !self.lagging.contains(family)) {
+        for &family in self.settings.families.iter().filter(|family| !self.lagging_families.contains(family))
+        {
             if let Err(error) = migrate::allow_forwarding(family, mark, is_start, append).await
                 && self.cluster.has_services(family)
             {

@@ -46,7 +46,7 @@ use crate::{
 use takeover::Takeover;
 
 /// The maximum number of watch events that are handled between two syncs.
-const BATCH: usize = 1000;
+const MAX_EVENTS_PER_BATCH: usize = 1000;
 /// The interval between attempts to bind a health check node port. It is short, because load balancers drop the node while the port is
 /// closed.
 const BIND_RETRY: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ pub(super) struct Agent {
     settings: Settings,
     options: Options,
     /// `settings.rules` as configured, before the options and the Node's addresses are applied.
-    configured: RuleSettings,
+    configured_rules: RuleSettings,
     handover: Handover,
     /// The role that the ports and the data plane are set up for.
     role: Role,
@@ -74,19 +74,19 @@ pub(super) struct Agent {
     udp: UdpServices,
     synced: Synced,
     /// Services that changed since the last successful sync.
-    changed: BTreeSet<ServiceKey>,
+    changed_services: BTreeSet<ServiceKey>,
     /// Whether the pending sync affects every Service, because it is the first sync, a repair, or follows a change of the node.
-    full: bool,
+    is_full_sync: bool,
     /// When the pending endpoint changes happened.
-    triggers: Vec<(Family, Timestamp)>,
+    trigger_times: Vec<(Family, Timestamp)>,
     unserved: HashMap<ServiceKey, Vec<(Family, &'static str)>>,
     last_sync: Option<Instant>,
     /// When a sync first succeeded for any IP family after the proxy took over.
-    started: Option<Timestamp>,
+    first_synced_at: Option<Timestamp>,
     /// The families that the last sync left out of date.
-    lagging: Vec<Family>,
+    lagging_families: Vec<Family>,
     /// The families in which rules of a previous proxy may be left.
-    unmigrated: Vec<Family>,
+    families_to_migrate: Vec<Family>,
     drain: Option<Drain>,
     /// When the drain takes its next step.
     drain_due: Instant,
@@ -111,7 +111,7 @@ impl Agent {
         Ok(Self {
             cluster: options.empty_cluster(&settings),
             node: NodeView::default(),
-            configured: settings.rules.clone(),
+            configured_rules: settings.rules.clone(),
             handover: Handover::new(
                 settings.proxy_name.clone(),
                 &settings.families,
@@ -128,14 +128,14 @@ impl Agent {
             cleaner: Cleaner::observed(&settings.families, observe).map_err(AgentError::Thread)?,
             udp: UdpServices::in_mode(options.mode),
             synced: Synced::default(),
-            changed: BTreeSet::new(),
-            full: true,
-            triggers: Vec::new(),
+            changed_services: BTreeSet::new(),
+            is_full_sync: true,
+            trigger_times: Vec::new(),
             unserved: HashMap::new(),
             last_sync: None,
-            started: None,
-            lagging: Vec::new(),
-            unmigrated: settings.families.clone(),
+            first_synced_at: None,
+            lagging_families: Vec::new(),
+            families_to_migrate: settings.families.clone(),
             drain: None,
             drain_due: Instant::now(),
             sysctls_applied: false,
@@ -164,11 +164,11 @@ impl Agent {
                 self.health.queued(Instant::now());
             }
             let retries = self.ports.failures() > 0 || self.port_handback.is_pending();
-            let due = self.due();
+            let due = self.next_wakeup();
             tokio::select! {
                 () = shutdown.cancelled() => break,
                 input = inputs.next() => match input {
-                    Some(input) => self.take(input),
+                    Some(input) => self.handle_input(input),
                     None => break,
                 },
                 () = sleep_until(due.into()), if writes && self.synced.complete() => {
@@ -184,7 +184,7 @@ impl Agent {
                     // Check first whether kube-proxy has returned, because a drain step would delete the virtual servers that it has just
                     // created.
                     self.handover.check(0);
-                    if self.started.is_some() {
+                    if self.first_synced_at.is_some() {
                         self.handover.check_thoroughly().await;
                     }
                     self.step_drain();
@@ -192,15 +192,15 @@ impl Agent {
                 _ = resync.tick() => self.resync().await,
                 _ = rebind.tick(), if retries => self.retry_health_ports().await,
             }
-            for _ in 0..BATCH {
+            for _ in 0..MAX_EVENTS_PER_BATCH {
                 let Some(Some(input)) = inputs.next().now_or_never() else { break };
-                self.take(input);
+                self.handle_input(input);
             }
             if self.synced.complete() {
                 self.handover.set_used(|family| self.cluster.has_services(family));
             }
             self.handover.check(0);
-            self.follow_role().await?;
+            self.apply_role_change().await?;
             if !self.synced.complete() {
                 continue;
             }
@@ -211,10 +211,10 @@ impl Agent {
                 && self.next_sync() <= Instant::now()
             {
                 self.sync(shutdown).await;
-                self.follow_role().await?;
+                self.apply_role_change().await?;
             }
         }
-        self.leave().await;
+        self.prepare_exit().await;
         Ok(())
     }
 
@@ -225,14 +225,14 @@ impl Agent {
             .map_or_else(Instant::now, |last| last + self.settings.min_sync_period)
     }
 
-    fn due(&self) -> Instant {
+    fn next_wakeup(&self) -> Instant {
         if self.dataplane.has_work() {
             return self.next_sync();
         }
         self.dataplane.due().unwrap_or_else(|| Instant::now() + self.settings.sync_period)
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         self.synced.record(&input);
         let touched = match input {
             Input::Service(seen) => {
@@ -245,13 +245,14 @@ impl Agent {
                     if let Seen::Object(slice) = &seen { Family::parse(&slice.address_type) } else { None };
                 let trigger = watches::trigger(&seen);
                 let touched = self.cluster.on_slice(seen);
-                // A relist repeats old trigger times, so times before `started` are ignored. The comparison uses whole seconds, which is
-                // the resolution of trigger times.
-                if let Some(started) = self.started
+                // A relist repeats old trigger times, so times before `first_synced_at` are ignored. The comparison uses whole seconds,
+                // which is the resolution of trigger times.
+                if let Some(first_synced_at) = self.first_synced_at
                     && !touched.is_empty()
                 {
-                    self.triggers
-                        .extend(family.zip(trigger.filter(|time| time.as_second() >= started.as_second())));
+                    self.trigger_times.extend(
+                        family.zip(trigger.filter(|time| time.as_second() >= first_synced_at.as_second())),
+                    );
                 }
                 self.series.endpoints.add(touched.services.len());
                 touched
@@ -264,10 +265,10 @@ impl Agent {
             Input::Cidr(seen) => self.cluster.on_cidr(seen),
             Input::NoCidrs { .. } => return,
         };
-        self.touch(touched);
+        self.mark_changed(touched);
     }
 
-    fn touch(&mut self, touched: Touched) {
+    fn mark_changed(&mut self, touched: Touched) {
         if touched.is_empty() {
             return;
         }
@@ -275,13 +276,13 @@ impl Agent {
             self.port_handback.close(&mut self.ports, self.settings.min_sync_period);
         }
         if self.role == Role::Waiting {
-            self.changed.extend(touched.services);
+            self.changed_services.extend(touched.services);
             return;
         }
-        self.full |= touched.everything;
+        self.is_full_sync |= touched.everything;
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         self.dataplane.touch(&touched, known);
-        self.changed.extend(touched.services);
+        self.changed_services.extend(touched.services);
         self.series.queued();
     }
 
@@ -294,7 +295,7 @@ impl Agent {
             info.addresses.clone_from(&self.node.info.addresses);
         }
         let primary_only = self.settings.rules.node_port_addresses == NodePortAddresses::Primary;
-        self.settings.rules = self.options.rules(&self.configured, &info);
+        self.settings.rules = self.options.rules(&self.configured_rules, &info);
         self.node.info = info;
         let changed = match addresses::of_interfaces() {
             Ok(mut found) => {
@@ -313,7 +314,7 @@ impl Agent {
         // If the Node object is missing, the machine stays eligible for load balancer traffic for as long as its node ports work.
         let is_closed = self.synced.node && primary_only && self.node.info.addresses.is_empty();
         self.health.set_eligible(!self.node.info.leaving && !is_closed);
-        self.health.set_node_obstacle(self.node_obstacle());
+        self.health.set_node_obstacle(self.node_readiness_problem());
         changed
     }
 
@@ -323,7 +324,7 @@ impl Agent {
     }
 
     /// Returns the problem of the Node that keeps the proxy from being ready, if any.
-    fn node_obstacle(&self) -> Option<String> {
+    fn node_readiness_problem(&self) -> Option<String> {
         self.node_problem().filter(|problem| problem.fails_readiness()).map(|problem| problem.to_string())
     }
 
@@ -351,33 +352,35 @@ impl Agent {
             }
         }
         self.last_sync = Some(Instant::now());
-        self.full |= report.put_right > 0;
+        self.is_full_sync |= report.put_right > 0;
         self.report(&report);
         if !stepped || !self.handover.role().writes_rules() {
             return;
         }
         let became_complete = self.assess_takeover();
         let lagging = self.dataplane.lagging();
-        let caught_up = self.lagging.iter().any(|family| !lagging.contains(family));
-        self.lagging = lagging;
-        if self.lagging.len() == self.settings.families.len() {
+        let caught_up = self.lagging_families.iter().any(|family| !lagging.contains(family));
+        self.lagging_families = lagging;
+        if self.lagging_families.len() == self.settings.families.len() {
             return;
         }
-        self.full |= caught_up;
+        self.is_full_sync |= caught_up;
         let now = Timestamp::now();
-        for (family, trigger) in self.triggers.extract_if(.., |(family, _)| !self.lagging.contains(family)) {
+        for (family, trigger) in
+            self.trigger_times.extract_if(.., |(family, _)| !self.lagging_families.contains(family))
+        {
             self.series.programmed(family, now.duration_since(trigger).as_secs_f64().max(0.0));
         }
         // Only a synced IPv4 table has the rule that makes route_localnet safe.
-        if !self.lagging.contains(&Family::V4)
+        if !self.lagging_families.contains(&Family::V4)
             && !std::mem::replace(&mut self.sysctls_applied, true)
             && let Err(error) = self.options.sysctls.apply()
         {
             tracing::warn!(%error, "sysctls were not applied; set them on the node, or run --init-only in a privileged init container");
         }
-        let (full, took) = (self.full, start.elapsed());
-        if self.started.is_none() || caught_up || became_complete {
-            self.started.get_or_insert(now);
+        let (full, took) = (self.is_full_sync, start.elapsed());
+        if self.first_synced_at.is_none() || caught_up || became_complete {
+            self.first_synced_at.get_or_insert(now);
             // Try several times, because another program's transaction can interrupt the read of the previous proxy's rules.
             for _ in 0..3 {
                 self.migrate().await;
@@ -387,7 +390,7 @@ impl Agent {
         }
         self.drain_due = self.drain_due.min(Instant::now() + leftovers::DRAIN_DELAY);
         self.after_sync().await;
-        if self.lagging.is_empty() {
+        if self.lagging_families.is_empty() {
             self.reporter.settled();
             self.series.synced(took, full);
             let first = !self.health.is_ready();
@@ -401,7 +404,12 @@ impl Agent {
     }
 
     fn report(&mut self, report: &Report) {
-        self.reporter.synced(report, &self.dataplane.rejected(), &self.cluster, self.started.is_some());
+        self.reporter.synced(
+            report,
+            &self.dataplane.rejected(),
+            &self.cluster,
+            self.first_synced_at.is_some(),
+        );
         if self.handover.role() == Role::Serving {
             self.reporter.log_repairs();
         }
@@ -410,10 +418,14 @@ impl Agent {
     /// Removes the previous proxy's rules from each IP family in which this proxy's rules are in place. Removes nothing if the rules may
     /// belong to a newly started kube-proxy.
     async fn migrate(&mut self) {
-        let families: Vec<Family> =
-            self.unmigrated.iter().copied().filter(|family| !self.lagging.contains(family)).collect();
+        let families: Vec<Family> = self
+            .families_to_migrate
+            .iter()
+            .copied()
+            .filter(|family| !self.lagging_families.contains(family))
+            .collect();
         self.handover.check(0);
-        let is_replaced = self.started.is_some() && self.takeover != Takeover::Partial;
+        let is_replaced = self.first_synced_at.is_some() && self.takeover != Takeover::Partial;
         if families.is_empty() || !is_replaced || self.handover.role() != Role::Serving {
             return;
         }
@@ -431,18 +443,18 @@ impl Agent {
             }
         };
         match result {
-            Ok(()) => self.unmigrated.retain(|family| !families.contains(family)),
+            Ok(()) => self.families_to_migrate.retain(|family| !families.contains(family)),
             Err(error) => tracing::warn!(%error, "failed to remove the previous proxy's rules; retrying"),
         }
     }
 
     /// Updates the health check node ports, UDP flows and metrics of the Services that changed.
     async fn after_sync(&mut self) {
-        let full = std::mem::take(&mut self.full);
+        let full = std::mem::take(&mut self.is_full_sync);
         if full {
-            self.changed.extend(self.cluster.services().map(|(key, _)| key.clone()));
+            self.changed_services.extend(self.cluster.services().map(|(key, _)| key.clone()));
         }
-        for key in std::mem::take(&mut self.changed) {
+        for key in std::mem::take(&mut self.changed_services) {
             let (service, slices) = (self.cluster.service(&key), self.cluster.slices(&key));
             self.udp.update(&key, service, slices);
             let unserved =
@@ -454,7 +466,7 @@ impl Agent {
             }
             let mut wanted = service.and_then(|service| local::health_port(service, slices));
             for (family, count) in wanted.iter_mut().flat_map(|wanted| &mut wanted.endpoints) {
-                if self.lagging.contains(family) {
+                if self.lagging_families.contains(family) {
                     *count = self.ports.reported(&key, *family);
                 }
             }
@@ -472,7 +484,7 @@ impl Agent {
         // Flows of a family that is not synced yet are deleted later. A flow that is deleted before its rule changes returns to the old
         // endpoint.
         let postponed = stale.extract_if(.., |front, _| {
-            self.lagging.contains(&match front {
+            self.lagging_families.contains(&match front {
                 Front::Address(ip, _) => Family::of(*ip),
                 Front::NodePort(family, _) => *family,
             })
@@ -506,7 +518,7 @@ impl Agent {
         }
         self.log_overlap_warnings();
         self.log_firewall_warnings().await;
-        if self.started.is_none() || !self.role.writes_rules() {
+        if self.first_synced_at.is_none() || !self.role.writes_rules() {
             return;
         }
         self.handover.check_thoroughly().await;
@@ -514,7 +526,7 @@ impl Agent {
         self.allow_forwarding(false).await;
         self.dataplane.resync();
         let everything = self.update_node_view();
-        self.touch(Touched { everything, ..Touched::default() });
+        self.mark_changed(Touched { everything, ..Touched::default() });
         if self.dataplane.is_settled() {
             self.series.up_to_date();
         }

@@ -10,7 +10,7 @@ use crate::{
 
 impl Agent {
     /// Sets the ports and the data plane up for the current role.
-    pub(super) async fn follow_role(&mut self) -> Result<(), AgentError> {
+    pub(super) async fn apply_role_change(&mut self) -> Result<(), AgentError> {
         let role = self.handover.role();
         let before = std::mem::replace(&mut self.role, role);
         if role == before {
@@ -33,18 +33,22 @@ impl Agent {
         }
         if role.holds_health_ports() && !before.holds_health_ports() {
             self.port_handback = PortHandback::default();
-            self.full = true;
+            self.is_full_sync = true;
         }
         if role == Role::Waiting {
-            self.yield_drain();
+            self.end_or_cancel_drain();
         }
         if role == Role::Serving {
-            self.unmigrated.clone_from(&self.settings.families);
+            self.families_to_migrate.clone_from(&self.settings.families);
             self.prepare_drain();
             self.reporter.log_repairs();
             self.resync().await;
         }
-        if role.holds_health_ports() && self.full && self.started.is_some() && self.dataplane.is_settled() {
+        if role.holds_health_ports()
+            && self.is_full_sync
+            && self.first_synced_at.is_some()
+            && self.dataplane.is_settled()
+        {
             self.after_sync().await;
         }
         Ok(())
@@ -53,17 +57,17 @@ impl Agent {
     /// Returns to the state before the first sync.
     async fn forget_rules(&mut self) -> Result<(), AgentError> {
         self.dataplane = Dataplane::open(&self.settings, &self.options).await?;
-        self.started = None;
+        self.first_synced_at = None;
         self.last_sync = None;
         self.sysctls_applied = false;
         self.takeover = Takeover::Unchecked;
         self.health.set_obstacle(None);
         self.reporter.forget_repairs();
         self.udp = UdpServices::in_mode(self.options.mode);
-        self.lagging.clear();
-        self.triggers.clear();
+        self.lagging_families.clear();
+        self.trigger_times.clear();
         // Marking these Services as changed makes the next sync close the health check node ports of any that have been deleted by then.
-        self.changed.extend(self.ports.services().chain(self.unserved.keys()).cloned());
+        self.changed_services.extend(self.ports.services().chain(self.unserved.keys()).cloned());
         self.series.metrics.refused.set(0);
         self.update_node_view();
         Ok(())
@@ -76,7 +80,7 @@ impl Agent {
             self.check_takeover().await;
         }
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-        for key in std::mem::take(&mut self.changed) {
+        for key in std::mem::take(&mut self.changed_services) {
             self.reporter.pod_ranges(known, &key, &self.settings.families);
             self.series.unserved(&self.unserved.remove(&key).unwrap_or_default(), -1);
         }
@@ -97,7 +101,7 @@ impl Agent {
     }
 
     /// Prepares the exit. The proxy either leaves its rules in place for a successor, or hands the node back to kube-proxy.
-    pub(super) async fn leave(&mut self) {
+    pub(super) async fn prepare_exit(&mut self) {
         if self.role == Role::Waiting && !self.ports.is_empty() {
             tracing::warn!(
                 "kube-proxy has not bound all health check node ports, and does so only when a Service or its endpoints \
@@ -113,7 +117,7 @@ impl Agent {
         }
         self.handover.finish().await;
         if self.handover.role() == Role::Waiting {
-            self.yield_drain();
+            self.end_or_cancel_drain();
         }
         if self.handover.role().writes_rules() {
             self.dataplane.finish().await;

@@ -32,7 +32,7 @@ impl Agent {
             self.reporter
                 .warn_once(format!("this proxy cannot take over, so do not stop the other: {obstacle}"));
             self.takeover = Takeover::Impossible;
-        } else if self.node_obstacle().is_some() {
+        } else if self.node_readiness_problem().is_some() {
             self.takeover = Takeover::Impossible;
         } else {
             if self.options.sysctls.are_read_only() {

@@ -23,14 +23,14 @@ pub(super) fn service(
     explanation: &ServiceExplanation,
     can_probe: bool,
     paint: Paint,
-    show: usize,
+    max_rows: usize,
 ) -> String {
-    let mut page = Page::new(paint, show);
-    page.head(explanation);
+    let mut page = Page::new(paint, max_rows);
+    page.service_header(explanation);
     if can_probe {
         page.suggest_probe(explanation);
     }
-    page.values(explanation);
+    page.addresses_and_ports(explanation);
     page.pods(explanation);
     // Near misses are hidden for a healthy Service, because the pods of the application's other components differ by one label on purpose.
     if explanation.counts.ready < explanation.counts.selected.max(1) {
@@ -41,8 +41,8 @@ pub(super) fn service(
     page.endpoints(explanation.endpoints.as_ref());
     for policy in &explanation.traffic_policies {
         page.heading("TRAFFIC POLICY");
-        let named = named(&policy.nodes_that_drop);
-        page.line(Style::Plain, &format!("{}{named}", policy.message));
+        let names_suffix = names_suffix(&policy.nodes_that_drop);
+        page.line(Style::Plain, &format!("{}{names_suffix}", policy.message));
     }
     page.history(&explanation.changes, &explanation.events, &explanation.unknown);
     page.out
@@ -51,7 +51,7 @@ pub(super) fn service(
 struct Page {
     out: String,
     paint: Paint,
-    show: usize,
+    max_rows: usize,
 }
 
 type Row = Vec<(Style, String)>;
@@ -61,7 +61,7 @@ fn plain(text: impl Into<String>) -> (Style, String) {
 }
 
 /// The first names of a list, to append to a sentence.
-fn named(many: &Many<String>) -> String {
+fn names_suffix(many: &Many<String>) -> String {
     let more = many.count.saturating_sub(many.first.len());
     match (many.first.is_empty(), more) {
         (true, _) => String::new(),
@@ -71,8 +71,8 @@ fn named(many: &Many<String>) -> String {
 }
 
 impl Page {
-    fn new(paint: Paint, show: usize) -> Self {
-        Self { out: String::new(), paint, show }
+    fn new(paint: Paint, max_rows: usize) -> Self {
+        Self { out: String::new(), paint, max_rows }
     }
 
     /// Prints the first line, which names the object and summarizes it.
@@ -102,8 +102,8 @@ impl Page {
     }
 
     /// Prints how many of `all` rows are not shown.
-    fn more(&mut self, all: usize) {
-        if let Some(more) = all.checked_sub(self.show).filter(|more| *more > 0) {
+    fn note_omitted_rows(&mut self, all: usize) {
+        if let Some(more) = all.checked_sub(self.max_rows).filter(|more| *more > 0) {
             self.line(Style::Faint, &format!("and {more} more; --show {all} shows all"));
         }
     }
@@ -122,7 +122,7 @@ impl Page {
         self.out += &self.paint.table(rows);
     }
 
-    fn head(&mut self, explanation: &ServiceExplanation) {
+    fn service_header(&mut self, explanation: &ServiceExplanation) {
         let service = &explanation.service;
         let selector: Vec<String> =
             service.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -150,7 +150,7 @@ impl Page {
         }
     }
 
-    fn values(&mut self, explanation: &ServiceExplanation) {
+    fn addresses_and_ports(&mut self, explanation: &ServiceExplanation) {
         if !explanation.addresses.is_empty() {
             self.heading("ADDRESSES");
             let row = |entry: &AddressFacts| {
@@ -194,10 +194,10 @@ impl Page {
         });
         let rows: Vec<Row> = with_header(
             "NAME STATE REASON SLICE NODE DETAILS",
-            pods.iter().take(self.show).map(|pod| pod_row(pod)),
+            pods.iter().take(self.max_rows).map(|pod| pod_row(pod)),
         );
         self.table(&rows);
-        self.more(pods.len());
+        self.note_omitted_rows(pods.len());
     }
 
     fn near_misses(&mut self, near: &[NearMiss]) {
@@ -209,7 +209,7 @@ impl Page {
             let pods = counted(miss.pods.count, "pod");
             self.line(
                 Style::Yellow,
-                &format!("{pods}, {}: {}{}", miss.reason, miss.message, named(&miss.pods)),
+                &format!("{pods}, {}: {}{}", miss.reason, miss.message, names_suffix(&miss.pods)),
             );
         }
     }
@@ -222,9 +222,9 @@ impl Page {
         let mut shown: Vec<&SliceFacts> = slices.iter().collect();
         shown.sort_by_key(|slice| slice.state == SliceState::Right);
         let rows: Vec<Row> =
-            with_header(SLICE_COLUMNS, shown.iter().take(self.show).map(|slice| slice_row(slice)));
+            with_header(SLICE_COLUMNS, shown.iter().take(self.max_rows).map(|slice| slice_row(slice)));
         self.table(&rows);
-        self.more(slices.len());
+        self.note_omitted_rows(slices.len());
     }
 
     fn hints(&mut self, hints: &[HintFacts]) {
@@ -256,18 +256,22 @@ impl Page {
         let style = if summary.state.starts_with("To") { Style::Yellow } else { Style::Plain };
         self.line(style, &summary.message);
         if summary.only_in_slices.count > 0 {
-            let named = named(&summary.only_in_slices);
+            let names_suffix = names_suffix(&summary.only_in_slices);
             self.line(
                 Style::Plain,
                 &format!(
-                    "{} only in EndpointSlices{named}",
+                    "{} only in EndpointSlices{names_suffix}",
                     counted(summary.only_in_slices.count, "address")
                 ),
             );
         }
         if summary.only_in_endpoints.count > 0 {
-            let (count, named) = (summary.only_in_endpoints.count, named(&summary.only_in_endpoints));
-            self.line(Style::Plain, &format!("{} only in Endpoints{named}", counted(count, "address")));
+            let (count, names_suffix) =
+                (summary.only_in_endpoints.count, names_suffix(&summary.only_in_endpoints));
+            self.line(
+                Style::Plain,
+                &format!("{} only in Endpoints{names_suffix}", counted(count, "address")),
+            );
         }
     }
 
@@ -284,7 +288,7 @@ impl Page {
                 ]
             };
             let rows: Vec<Row> =
-                with_header("TIME OBJECT OPERATION MANAGER", changes.iter().take(self.show).map(row));
+                with_header("TIME OBJECT OPERATION MANAGER", changes.iter().take(self.max_rows).map(row));
             self.table(&rows);
         }
         if !events.is_empty() {
@@ -295,7 +299,7 @@ impl Page {
                 vec![plain(&event.time), (style, event.reason.clone()), plain(times), plain(&event.message)]
             };
             let rows: Vec<Row> =
-                with_header("TIME REASON COUNT MESSAGE", events.iter().take(self.show).map(row));
+                with_header("TIME REASON COUNT MESSAGE", events.iter().take(self.max_rows).map(row));
             self.table(&rows);
         }
         let unknown: Vec<_> = unknown.iter().filter(|unknown| !unknown.is_next_step()).collect();
@@ -403,20 +407,21 @@ fn slice_row(slice: &SliceFacts) -> Row {
         SliceState::ToCreate => (Style::Yellow, "ToCreate"),
         SliceState::ToDelete => (Style::Yellow, "ToDelete"),
     };
-    let full = slice.capacity.map_or_else(String::new, |capacity| format!(" (max {capacity})"));
+    let capacity_note = slice.capacity.map_or_else(String::new, |capacity| format!(" (max {capacity})"));
     let by = match slice.state {
         SliceState::NotOurs => {
             slice.managed_by.as_ref().map_or("managed manually".to_owned(), |by| format!("managed by {by}"))
         }
         _ => slice.change.clone().unwrap_or_default(),
     };
-    let since = slice.trigger_time.as_ref().map(|time| format!("triggered at {time}"));
-    let summary: Vec<String> = [Some(by).filter(|by| !by.is_empty()), since].into_iter().flatten().collect();
+    let triggered = slice.trigger_time.as_ref().map(|time| format!("triggered at {time}"));
+    let summary: Vec<String> =
+        [Some(by).filter(|by| !by.is_empty()), triggered].into_iter().flatten().collect();
     vec![
         plain(&slice.name),
         plain(&slice.family),
         (style, state.to_owned()),
-        plain(format!("{}/{}{full}", slice.ready, slice.endpoints)),
+        plain(format!("{}/{}{capacity_note}", slice.ready, slice.endpoints)),
         plain(if slice.ports.is_empty() { "no ports".to_owned() } else { slice.ports.join(" ") }),
         plain(summary.join("; ")),
     ]
@@ -430,7 +435,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_creation_has_one_row() {
+    fn a_creation_and_its_first_write_are_merged_into_one_row() {
         let change = |time: &str, operation: &str, manager: &str| Change {
             time: time.to_owned(),
             object: "Service web".to_owned(),

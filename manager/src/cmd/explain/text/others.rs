@@ -8,12 +8,12 @@ use service_controllers::explain::report::others::{
     AddressExplanation, CidrExplanation, Holding, NodePortExplanation,
 };
 
-use super::{Page, Row, SLICE_COLUMNS, named, plain, pod_row, slice_row, with_header};
+use super::{Page, Row, SLICE_COLUMNS, names_suffix, plain, pod_row, slice_row, with_header};
 use crate::paint::{Paint, Style};
 
 /// Formats the explanation of a pod.
-pub(in super::super) fn pod(explanation: &PodExplanation, paint: Paint, show: usize) -> String {
-    let mut page = Page::new(paint, show);
+pub(in super::super) fn pod(explanation: &PodExplanation, paint: Paint, max_rows: usize) -> String {
+    let mut page = Page::new(paint, max_rows);
     let pod = &explanation.pod;
     let mut summary: Vec<String> = Vec::new();
     summary.push(pod.node.as_ref().map_or("not scheduled".to_owned(), |node| format!("on {node}")));
@@ -27,9 +27,9 @@ pub(in super::super) fn pod(explanation: &PodExplanation, paint: Paint, show: us
         let rows: Vec<Row> = explanation
             .services
             .iter()
-            .map(|of| {
-                let mut row = pod_row(&of.verdict);
-                row[0] = plain(&of.service);
+            .map(|membership| {
+                let mut row = pod_row(&membership.verdict);
+                row[0] = plain(&membership.service);
                 row
             })
             .collect();
@@ -46,14 +46,14 @@ pub(in super::super) fn pod(explanation: &PodExplanation, paint: Paint, show: us
 }
 
 /// Formats the explanation of an EndpointSlice.
-pub(in super::super) fn slice(explanation: &SliceExplanation, paint: Paint, show: usize) -> String {
-    let mut page = Page::new(paint, show);
-    let of = if explanation.service.is_empty() {
+pub(in super::super) fn slice(explanation: &SliceExplanation, paint: Paint, max_rows: usize) -> String {
+    let mut page = Page::new(paint, max_rows);
+    let owner = if explanation.service.is_empty() {
         "no Service".to_owned()
     } else {
         format!("for Service {}", explanation.service)
     };
-    page.title(&format!("EndpointSlice {}/{}", explanation.namespace, explanation.slice.name), &of);
+    page.title(&format!("EndpointSlice {}/{}", explanation.namespace, explanation.slice.name), &owner);
     page.findings(&explanation.findings);
     page.table(&with_header(SLICE_COLUMNS, [slice_row(&explanation.slice)]));
     if !explanation.endpoints.is_empty() {
@@ -62,13 +62,13 @@ pub(in super::super) fn slice(explanation: &SliceExplanation, paint: Paint, show
         let rows: Vec<Row> = explanation
             .endpoints
             .iter()
-            .take(show)
+            .take(max_rows)
             .map(|endpoint| {
-                let of = &endpoint.conditions;
+                let endpoint_conditions = &endpoint.conditions;
                 let flags = [
-                    flag("ready", of.ready),
-                    flag("serving", of.serving),
-                    flag("terminating", of.terminating),
+                    flag("ready", endpoint_conditions.ready),
+                    flag("serving", endpoint_conditions.serving),
+                    flag("terminating", endpoint_conditions.terminating),
                 ];
                 let hints = endpoint.hints.iter().flat_map(|hints| hints.zones.iter().chain(&hints.nodes));
                 let hints: Vec<&str> = hints.map(String::as_str).collect();
@@ -84,13 +84,13 @@ pub(in super::super) fn slice(explanation: &SliceExplanation, paint: Paint, show
             })
             .collect();
         page.table(&with_header("ADDRESS POD CONDITIONS HINTS DETAILS", rows));
-        page.more(explanation.endpoints.len());
+        page.note_omitted_rows(explanation.endpoints.len());
     }
     page.history(&explanation.changes, &explanation.events, &explanation.unknown);
     page.out
 }
 
-fn holding(page: &mut Page, holding: Holding, unknown: &[Unknown], message: &str) {
+fn write_allocation_state(page: &mut Page, holding: Holding, unknown: &[Unknown], message: &str) {
     if holding.is_certain(unknown) {
         page.line(style(holding), &format!("{holding:?}: {message}"));
     } else {
@@ -107,10 +107,10 @@ fn style(holding: Holding) -> Style {
 }
 
 /// Formats the explanation of an address.
-pub(in super::super) fn address(explanation: &AddressExplanation, paint: Paint, show: usize) -> String {
-    let mut page = Page::new(paint, show);
+pub(in super::super) fn address(explanation: &AddressExplanation, paint: Paint, max_rows: usize) -> String {
+    let mut page = Page::new(paint, max_rows);
     page.title(&explanation.address, "");
-    holding(&mut page, explanation.holding, &explanation.unknown, &explanation.message);
+    write_allocation_state(&mut page, explanation.holding, &explanation.unknown, &explanation.message);
     page.list("Services", &explanation.services);
     page.list("Pods", &explanation.pods);
     page.line(Style::Plain, &explanation.frees);
@@ -119,10 +119,14 @@ pub(in super::super) fn address(explanation: &AddressExplanation, paint: Paint, 
 }
 
 /// Formats the explanation of a node port.
-pub(in super::super) fn node_port(explanation: &NodePortExplanation, paint: Paint, show: usize) -> String {
-    let mut page = Page::new(paint, show);
+pub(in super::super) fn node_port(
+    explanation: &NodePortExplanation,
+    paint: Paint,
+    max_rows: usize,
+) -> String {
+    let mut page = Page::new(paint, max_rows);
     page.title(&format!("Node port {}", explanation.port), "");
-    holding(&mut page, explanation.holding, &explanation.unknown, &explanation.message);
+    write_allocation_state(&mut page, explanation.holding, &explanation.unknown, &explanation.message);
     page.list("Services", &explanation.services);
     for clash in &explanation.clashes {
         page.line(Style::Yellow, clash);
@@ -133,8 +137,8 @@ pub(in super::super) fn node_port(explanation: &NodePortExplanation, paint: Pain
 }
 
 /// Formats the explanation of a ServiceCIDR.
-pub(in super::super) fn cidr(explanation: &CidrExplanation, paint: Paint, show: usize) -> String {
-    let mut page = Page::new(paint, show);
+pub(in super::super) fn cidr(explanation: &CidrExplanation, paint: Paint, max_rows: usize) -> String {
+    let mut page = Page::new(paint, max_rows);
     page.title(&format!("ServiceCIDR {}", explanation.name), "");
     let is_full =
         explanation.parts.iter().any(|part| [part.lower, part.upper].iter().all(|[used, size]| used == size));
@@ -149,11 +153,11 @@ pub(in super::super) fn cidr(explanation: &CidrExplanation, paint: Paint, show: 
         .parts
         .iter()
         .map(|part| {
-            let of = |band: [u64; 2]| format!("{}/{}", band[0], band[1]);
+            let used_of_size = |band: [u64; 2]| format!("{}/{}", band[0], band[1]);
             vec![
                 plain(&part.cidr),
-                plain(format!("{} used", of(part.lower))),
-                plain(format!("{} used", of(part.upper))),
+                plain(format!("{} used", used_of_size(part.lower))),
+                plain(format!("{} used", used_of_size(part.upper))),
             ]
         })
         .collect();
@@ -162,7 +166,7 @@ pub(in super::super) fn cidr(explanation: &CidrExplanation, paint: Paint, show: 
     {
         page.line(Style::Yellow, &format!("{} {}", clash.0.cidr, clash.1));
     }
-    page.line(Style::Plain, &format!("{}{}", explanation.frees, named(&explanation.blockers)));
+    page.line(Style::Plain, &format!("{}{}", explanation.frees, names_suffix(&explanation.blockers)));
     page.history(&explanation.changes, &explanation.events, &explanation.unknown);
     page.out
 }
@@ -172,9 +176,9 @@ pub(in super::super) fn range(
     kind: Kind,
     explanation: &RangeExplanation,
     paint: Paint,
-    show: usize,
+    max_rows: usize,
 ) -> String {
-    let mut page = Page::new(paint, show);
+    let mut page = Page::new(paint, max_rows);
     page.title(&format!("{} {}", kind.name(), explanation.name), "");
     page.findings(&explanation.findings);
     // Entries with nothing free were already printed as findings.

@@ -6,7 +6,7 @@ use super::*;
 use crate::{cmd::logs::history::log_line, logs::Line};
 
 /// A write of the Service `shop/web` that changes one pod and leaves `ready` endpoints ready.
-fn write(at: Millis, list: &str, pod: &str, ready: usize, total: usize) -> Line {
+fn slice_write(at: Millis, list: &str, pod: &str, ready: usize, total: usize) -> Line {
     let name = pod.split(' ').next().unwrap();
     let transition = match list {
         "left" => "ready -> not ready",
@@ -33,7 +33,7 @@ fn write(at: Millis, list: &str, pod: &str, ready: usize, total: usize) -> Line 
 }
 
 fn deletion(at: Millis) -> Line {
-    Line { message: "the Service was deleted".to_owned(), ..write(at, "left", "web-1", 0, 0) }
+    Line { message: "the Service was deleted".to_owned(), ..slice_write(at, "left", "web-1", 0, 0) }
 }
 
 /// Draws the lines up to `end`, and checks that the result fits a terminal.
@@ -61,9 +61,9 @@ fn row_of<'a>(text: &'a str, label: &str) -> &'a str {
 fn an_outage_of_a_millisecond_is_drawn_at_any_scale(#[case] end: Millis) {
     for start in [1, end / 3, end / 2, end - 1] {
         let lines = [
-            write(0, "joined", "web-1", 1, 1),
-            write(start, "left", "web-1 (not ready: OOMKilled)", 0, 1),
-            write(start + 1, "joined", "web-1", 1, 1),
+            slice_write(0, "joined", "web-1", 1, 1),
+            slice_write(start, "left", "web-1 (not ready: OOMKilled)", 0, 1),
+            slice_write(start + 1, "joined", "web-1", 1, 1),
         ];
         let text = drawn(&lines, end, false);
         let (ready, pod) = (row_of(&text, "ready"), row_of(&text, "web-1"));
@@ -74,8 +74,8 @@ fn an_outage_of_a_millisecond_is_drawn_at_any_scale(#[case] end: Millis) {
 }
 
 #[test]
-fn an_absence_of_a_millisecond_is_drawn() {
-    let created = write(0, "joined", "web-1", 1, 1);
+fn a_service_that_is_deleted_for_a_millisecond_leaves_a_gap() {
+    let created = slice_write(0, "joined", "web-1", 1, 1);
     let mut created_again = Line { time: Timestamp::from_millisecond(501).unwrap(), ..created.clone() };
     created_again.fields.push(("trigger".to_owned(), "service added".to_owned()));
     let text = drawn(&[created, deletion(500), created_again], 1000, false);
@@ -85,14 +85,14 @@ fn an_absence_of_a_millisecond_is_drawn() {
 #[test]
 fn a_single_line_is_drawn() {
     assert_eq!(
-        row_of(&drawn(&[write(0, "joined", "web-1", 1, 1)], 0, false), "ready").chars().next(),
+        row_of(&drawn(&[slice_write(0, "joined", "web-1", 1, 1)], 0, false), "ready").chars().next(),
         Some('1')
     );
 }
 
 #[test]
-fn a_timeline_without_an_outage_mentions_time_without_a_count() {
-    let created = write(0, "joined", "web-1", 1, 1);
+fn the_no_outage_message_mentions_periods_with_an_unknown_ready_count() {
+    let created = slice_write(0, "joined", "web-1", 1, 1);
     assert!(drawn(std::slice::from_ref(&created), 10, false).contains("no period without a ready endpoint."));
     assert!(drawn(&[created, deletion(5)], 10, false).contains("part of the time has no count"));
 }
@@ -101,8 +101,8 @@ fn a_timeline_without_an_outage_mentions_time_without_a_count() {
 fn long_names_and_control_characters_stay_within_their_row() {
     let name = format!("{}-end", "w".repeat(240));
     let lines = [
-        write(0, "joined", &name, 1, 1),
-        write(5, "left", &format!("{name} (not ready: a\n\u{1b}[2J)"), 0, 1),
+        slice_write(0, "joined", &name, 1, 1),
+        slice_write(5, "left", &format!("{name} (not ready: a\n\u{1b}[2J)"), 0, 1),
     ];
     assert!(drawn(&lines, 10, false).contains("-end █"));
 }
@@ -110,8 +110,8 @@ fn long_names_and_control_characters_stay_within_their_row() {
 #[test]
 fn hundreds_of_pods_are_grouped_around_the_unusual_one() {
     let mut lines: Vec<Line> =
-        (1..=300).map(|pod| write(0, "joined", &format!("web-{pod}"), pod, pod)).collect();
-    lines.push(write(500, "left", "web-150 (not ready: OOMKilled)", 299, 300));
+        (1..=300).map(|pod| slice_write(0, "joined", &format!("web-{pod}"), pod, pod)).collect();
+    lines.push(slice_write(500, "left", "web-150 (not ready: OOMKilled)", 299, 300));
     let text = drawn(&lines, 1000, false);
     assert!(text.lines().count() <= 26 && row_of(&text, "web-150").ends_with('░'), "{text}");
     assert!(row_of(&text, "ready (█ = 300)").ends_with('▇'), "{text}");
@@ -122,10 +122,13 @@ fn hundreds_of_pods_are_grouped_around_the_unusual_one() {
 fn a_long_list_keeps_the_longest_outages() {
     let outage = |number: Millis| {
         let start = number * 100;
-        [write(start, "left", "web-1 (not ready)", 0, 1), write(start + number, "joined", "web-1", 1, 1)]
+        [
+            slice_write(start, "left", "web-1 (not ready)", 0, 1),
+            slice_write(start + number, "joined", "web-1", 1, 1),
+        ]
     };
     let lines: Vec<Line> =
-        [write(0, "joined", "web-1", 1, 1)].into_iter().chain((1..=30).flat_map(outage)).collect();
+        [slice_write(0, "joined", "web-1", 1, 1)].into_iter().chain((1..=30).flat_map(outage)).collect();
     let text = drawn(&lines, 4000, false);
     assert!(
         text.contains(" 30 ms") && !text.contains(" 20 ms") && text.contains("shorter outages: 20"),

@@ -10,8 +10,8 @@ use crate::args::Controller;
 use crate::cmd::verify::api::{IP_ADDRESSES, NAMESPACES, NODE_PORTS, items, name_of, text};
 use crate::cmd::verify::bands::Band;
 use crate::cmd::verify::context::Context;
-use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
-use crate::cmd::verify::services::{check_allocated, needing, requesting, values, values_of_kind};
+use crate::cmd::verify::outcome::{Outcome, Stop, comma_separated, ensure};
+use crate::cmd::verify::services::{check_allocated, spec_needing, spec_requesting, values, values_of_kind};
 use crate::cmd::verify::survey::Survey;
 
 /// The number of Services that are created concurrently.
@@ -25,13 +25,17 @@ const FAILURE_REASONS: [&str; 3] = ["ServiceCIDRFull", "PortRangeFull", "Allocat
 
 pub(super) async fn upper_band(run: &Context<'_>) -> Outcome {
     let survey = run.survey_with_headroom().await?;
-    let spec = survey.needing_every_kind();
+    let spec = survey.spec_needing_every_kind();
     let chosen = create_concurrently(run, "upper-band", &spec).await?;
     for value in &chosen {
-        let expected = format!("a value in the upper band of {}", listed(survey.bands.ranges(value.kind())));
-        ensure(survey.bands.may_be_chosen(*value), expected, value.to_string())?;
+        let expected =
+            format!("a value in the upper band of {}", comma_separated(survey.bands.ranges(value.kind())));
+        ensure(survey.bands.may_be_auto_allocated(*value), expected, value.to_string())?;
     }
-    Ok(run.qualify(survey, format!("{CONCURRENT} concurrent Services got {} distinct values", chosen.len())))
+    Ok(run.note_untested_node_ports(
+        survey,
+        format!("{CONCURRENT} concurrent Services got {} distinct values", chosen.len()),
+    ))
 }
 
 pub(super) async fn requested(run: &Context<'_>) -> Outcome {
@@ -46,19 +50,19 @@ pub(super) async fn requested(run: &Context<'_>) -> Outcome {
                 granted.push(value);
             }
         }
-        lines.push(format!("granted in the {label} band: {}", listed(granted)));
+        lines.push(format!("granted in the {label} band: {}", comma_separated(granted)));
     }
-    Ok(run.qualify(survey, lines.join("\n")))
+    Ok(run.note_untested_node_ports(survey, lines.join("\n")))
 }
 
 pub(super) async fn duplicates(run: &Context<'_>) -> Outcome {
     let survey = run.survey_with_headroom().await?;
-    let spec = survey.needing_every_kind();
+    let spec = survey.spec_needing_every_kind();
     let held = values(&run.services.create("duplicates", spec).await?);
     for value in &held {
-        ensure_taken(run, "duplicates-rival", *value).await?;
+        ensure_duplicate_rejected(run, "duplicates-rival", *value).await?;
     }
-    Ok(run.qualify(survey, format!("a second Service was denied {}", listed(held))))
+    Ok(run.note_untested_node_ports(survey, format!("a second Service was denied {}", comma_separated(held))))
 }
 
 pub(super) async fn dual_stack(run: &Context<'_>) -> Outcome {
@@ -67,17 +71,17 @@ pub(super) async fn dual_stack(run: &Context<'_>) -> Outcome {
         return Err(Stop::skip(format!("the cluster has only {}", survey.primary.noun())));
     }
     let name = "dual-stack";
-    let service = run.services.create(name, needing(survey.primary)).await?;
+    let service = run.services.create(name, spec_needing(survey.primary)).await?;
     if service["spec"]["ipFamilyPolicy"] != "SingleStack" {
         return Err(Stop::skip("admission does not allow a Service to have only one IP family"));
     }
     let single = values(&service);
     let dual = values(&run.services.patch(name, json!({"ipFamilyPolicy": "RequireDualStack"})).await?);
     let has_both = dual.iter().map(|address| address.kind()).eq(survey.families.iter().copied());
-    let expected = format!("{} and an address of the other family", listed(&single));
-    ensure(has_both && dual.starts_with(&single), expected, listed(&dual))?;
+    let expected = format!("{} and an address of the other family", comma_separated(&single));
+    ensure(has_both && dual.starts_with(&single), expected, comma_separated(&dual))?;
     ensure_values(&run.services.patch(name, json!({"ipFamilyPolicy": "SingleStack"})).await?, &single)?;
-    Ok(format!("a Service gained and lost its second family: {}", listed(dual)))
+    Ok(format!("a Service gained and lost its second family: {}", comma_separated(dual)))
 }
 
 pub(super) async fn type_changes(run: &Context<'_>) -> Outcome {
@@ -87,12 +91,11 @@ pub(super) async fn type_changes(run: &Context<'_>) -> Outcome {
     let mut held = address.clone();
     if survey.uses_node_ports() {
         held = values(&run.services.patch(name, json!({"type": "NodePort"})).await?);
-        let is_expected =
-            matches!(held.strip_prefix(&address[..]), Some([port]) if survey.bands.may_be_chosen(*port));
+        let is_expected = matches!(held.strip_prefix(&address[..]), Some([port]) if survey.bands.may_be_auto_allocated(*port));
         ensure(
             is_expected,
-            format!("{} and a node port in the upper band", listed(&address)),
-            listed(&held),
+            format!("{} and a node port in the upper band", comma_separated(&address)),
+            comma_separated(&held),
         )?;
         ensure_values(&run.services.patch(name, json!({"type": "ClusterIP"})).await?, &address)?;
     }
@@ -101,7 +104,7 @@ pub(super) async fn type_changes(run: &Context<'_>) -> Outcome {
     wait_for_release(run, survey, name, &held).await?;
     run.services.patch(name, json!({"type": "ClusterIP", "externalName": null})).await?;
     ensure_released(run, name, &held).await?;
-    Ok(run.qualify(survey, "values followed each change of a Service's type".to_owned()))
+    Ok(run.note_untested_node_ports(survey, "values followed each change of a Service's type".to_owned()))
 }
 
 pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
@@ -124,8 +127,12 @@ pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
     let mut others = values(&service);
     let port = others.pop().ok_or_else(|| Stop::fail("a health check node port", "none"))?;
     ensure(!others.contains(&port), "a health check node port of its own", format!("{port} twice"))?;
-    ensure(survey.bands.may_be_chosen(port), "a health check node port in the upper band", port.to_string())?;
-    ensure_taken(run, "health-check-port-rival", port).await?;
+    ensure(
+        survey.bands.may_be_auto_allocated(port),
+        "a health check node port in the upper band",
+        port.to_string(),
+    )?;
+    ensure_duplicate_rejected(run, "health-check-port-rival", port).await?;
     let changed = run.services.patch(name, json!({"externalTrafficPolicy": "Cluster"})).await?;
     ensure_values(&changed, &others)?;
     wait_for_release(run, survey, name, &[port]).await?;
@@ -135,10 +142,10 @@ pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
 
 pub(super) async fn release(run: &Context<'_>) -> Outcome {
     let survey = run.survey_with_headroom().await?;
-    let spec = survey.needing_every_kind();
+    let spec = survey.spec_needing_every_kind();
     let held = values(&run.services.create("release", spec).await?);
     ensure_released(run, "release", &held).await?;
-    Ok(run.qualify(survey, format!("deleting a Service freed {}", listed(held))))
+    Ok(run.note_untested_node_ports(survey, format!("deleting a Service freed {}", comma_separated(held))))
 }
 
 pub(super) async fn address_records(run: &Context<'_>) -> Outcome {
@@ -146,7 +153,7 @@ pub(super) async fn address_records(run: &Context<'_>) -> Outcome {
     let name = "address-records";
     let held = values(&run.services.create(name, json!({"ipFamilyPolicy": "PreferDualStack"})).await?);
     ensure_recorded(run, name, &held).await?;
-    Ok(format!("an IPAddress was created and removed for {}", listed(held)))
+    Ok(format!("an IPAddress was created and removed for {}", comma_separated(held)))
 }
 
 pub(super) async fn port_records(run: &Context<'_>) -> Outcome {
@@ -155,9 +162,9 @@ pub(super) async fn port_records(run: &Context<'_>) -> Outcome {
     }
     run.survey_with_headroom().await?.require_node_ports()?;
     let name = "port-records";
-    let held = values_of_kind(&run.services.create(name, needing(Kind::Port)).await?, Kind::Port);
+    let held = values_of_kind(&run.services.create(name, spec_needing(Kind::Port)).await?, Kind::Port);
     ensure_recorded(run, name, &held).await?;
-    Ok(format!("a NodePort was created and removed for {}", listed(held)))
+    Ok(format!("a NodePort was created and removed for {}", comma_separated(held)))
 }
 
 fn name_for(prefix: &str, kind: Kind) -> String {
@@ -189,7 +196,7 @@ pub(super) async fn allocation_failure(
     spec: Json,
 ) -> Outcome<Option<String>> {
     let service = match run.services.try_create(name, spec).await? {
-        Ok(service) if survey.allocates_later => service,
+        Ok(service) if survey.allocates_asynchronously => service,
         Ok(_) => return Ok(None),
         Err(rejection) => return Ok(Some(rejection.to_string())),
     };
@@ -215,10 +222,14 @@ async fn request_one_of(
 ) -> Outcome<Option<Value>> {
     let mut outcome = Ok(None);
     for value in candidates.filter(|value| !run.services.has_used(*value)).take(ATTEMPTS) {
-        match run.services.try_create(name, requesting(value)).await? {
+        match run.services.try_create(name, spec_requesting(value)).await? {
             Ok(service) => {
                 let granted = values_of_kind(&run.services.allocated(&service).await?, value.kind());
-                ensure(granted == [value], format!("the requested value {value}"), listed(&granted))?;
+                ensure(
+                    granted == [value],
+                    format!("the requested value {value}"),
+                    comma_separated(&granted),
+                )?;
                 return Ok(Some(value));
             }
             Err(rejection) => {
@@ -231,12 +242,16 @@ async fn request_one_of(
 
 fn ensure_values(service: &Json, expected: &[Value]) -> Outcome<()> {
     let seen = values(service);
-    ensure(seen == expected, format!("these values after the update: {}", listed(expected)), listed(&seen))
+    ensure(
+        seen == expected,
+        format!("these values after the update: {}", comma_separated(expected)),
+        comma_separated(&seen),
+    )
 }
 
-async fn ensure_taken(run: &Context<'_>, name: &str, value: Value) -> Outcome<()> {
+async fn ensure_duplicate_rejected(run: &Context<'_>, name: &str, value: Value) -> Outcome<()> {
     let expected = format!("a second request for {value} to be rejected as already allocated");
-    match run.services.try_create(name, requesting(value)).await? {
+    match run.services.try_create(name, spec_requesting(value)).await? {
         Ok(_) => Err(Stop::fail(expected, "that the Service was created")),
         Err(rejection) => ensure(rejection.is_already_allocated(), expected, rejection.to_string()),
     }
@@ -248,18 +263,18 @@ async fn ensure_released(run: &Context<'_>, name: &str, former: &[Value]) -> Out
     for value in former {
         run.services.delete(name).await?;
         let request = async || {
-            let response = run.services.try_create(name, requesting(*value)).await?;
+            let response = run.services.try_create(name, spec_requesting(*value)).await?;
             response
                 .map_err(|rejection| Stop::fail(format!("{value} to be free again"), rejection.to_string()))
         };
         // If another client's Service holds the value, the value must have been released. Finding that out lists all Services, so it is not
         // repeated on every attempt.
-        let judge = async |outcome: Outcome<Json>| match outcome {
+        let accept_if_held_elsewhere = async |outcome: Outcome<Json>| match outcome {
             Err(Stop::Fail { .. }) if run.services.is_held_elsewhere(*value).await? => Ok(()),
             outcome => outcome.map(drop),
         };
-        match judge(request().await).await {
-            Err(Stop::Fail { .. }) => judge(run.api.eventually(request).await).await?,
+        match accept_if_held_elsewhere(request().await).await {
+            Err(Stop::Fail { .. }) => accept_if_held_elsewhere(run.api.eventually(request).await).await?,
             outcome => outcome?,
         }
     }
@@ -280,7 +295,7 @@ pub(super) async fn wait_for_record(
     name: &str,
     value: Value,
 ) -> Outcome<()> {
-    if !survey.allocates_later {
+    if !survey.allocates_asynchronously {
         return Ok(());
     }
     let check = async || check_records(run, name, &[value], true).await;
@@ -290,7 +305,7 @@ pub(super) async fn wait_for_record(
 /// Waits until the allocation controller has released the values that an update removed from the Service. Call this before deleting the
 /// Service, because the deletion would hide a failure to release them.
 async fn wait_for_release(run: &Context<'_>, survey: &Survey, name: &str, former: &[Value]) -> Outcome<()> {
-    if !survey.allocates_later {
+    if !survey.allocates_asynchronously {
         return Ok(());
     }
     run.api.eventually(async || check_records(run, name, former, false).await).await

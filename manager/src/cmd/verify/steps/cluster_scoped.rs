@@ -13,9 +13,9 @@ use super::components::WEBHOOK_CALLS;
 use crate::args::Controller;
 use crate::cmd::verify::api::{SERVICE_CIDRS, SERVICE_POOLS, name_of};
 use crate::cmd::verify::context::Context;
-use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
+use crate::cmd::verify::outcome::{Outcome, Stop, comma_separated, ensure};
 use crate::cmd::verify::scratch::{RUN_LABEL, owned_by};
-use crate::cmd::verify::services::{needing, requesting, values_of_kind};
+use crate::cmd::verify::services::{spec_needing, spec_requesting, values_of_kind};
 use crate::cmd::verify::survey::Survey;
 
 /// A deleted ServiceCIDR keeps its finalizer for at least this long.
@@ -30,7 +30,7 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
         Kind::Port
     } else if survey.service_cidrs.len() > 1 {
         // With several ServiceCIDRs, a dry run returns a placeholder address, so it cannot show when the webhook has seen the pool.
-        return Err(match &survey.node_port_obstacle {
+        return Err(match &survey.node_port_restriction {
             Some(shortage @ Stop::Blocked(_)) => shortage.clone(),
             _ => Stop::skip("with several ServiceCIDRs, this step needs node ports"),
         });
@@ -41,20 +41,20 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
     let name = name_of(run.namespace);
     let members = create_pool(run, survey).await?;
 
-    let expected = format!("values of ServicePool {name}: {}", listed(&members));
+    let expected = format!("values of ServicePool {name}: {}", comma_separated(&members));
     let is_applied = async || {
         for service in sample_services(run, survey, kind).await? {
             let chosen = values_of_kind(&service, kind);
-            ensure(chosen.iter().any(|value| members.contains(value)), &expected, listed(&chosen))?;
+            ensure(chosen.iter().any(|value| members.contains(value)), &expected, comma_separated(&chosen))?;
         }
         Ok(())
     };
     run.api.eventually(is_applied).await?;
-    let chosen = create_concurrently(run, "pool", &needing(kind)).await?;
-    ensure(members.iter().all(|value| chosen.contains(value)), expected, listed(&chosen))?;
+    let chosen = create_concurrently(run, "pool", &spec_needing(kind)).await?;
+    ensure(members.iter().all(|value| chosen.contains(value)), expected, comma_separated(&chosen))?;
 
     let expected = "the full pool to reject another Service";
-    let failure = allocation_failure(run, survey, "pool-surplus", needing(kind)).await?;
+    let failure = allocation_failure(run, survey, "pool-surplus", spec_needing(kind)).await?;
     let failure = failure.ok_or_else(|| Stop::fail(expected, "that the Service got its values"))?;
     ensure(failure.contains(&format!("ServicePool {name}")), expected, failure)?;
     if run.installed.has_ledger {
@@ -62,7 +62,7 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
         let is_filling = async || run.api.check_condition(&path, "Filling", "True").await;
         run.controllers.wait_for(Controller::ServicePool, is_filling).await?;
     }
-    let allocator = if survey.allocates_later {
+    let allocator = if survey.allocates_asynchronously {
         Controller::ServiceAllocation.name()
     } else if run.installed.is_lab {
         "the lab"
@@ -71,19 +71,19 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
     };
     let detail =
         format!("{allocator} filled a pool with {CONCURRENT} concurrent Services, and rejected another");
-    Ok(run.qualify(survey, detail))
+    Ok(run.note_untested_node_ports(survey, detail))
 }
 
 /// Returns sample Services that show which values a new Service would get now. None of the samples exists afterwards.
 async fn sample_services(run: &Context<'_>, survey: &Survey, kind: Kind) -> Outcome<Vec<Json>> {
     let name = "pool";
-    if survey.allocates_later {
+    if survey.allocates_asynchronously {
         // The allocation controller does not see dry runs.
-        let service = run.services.create(name, needing(kind)).await?;
+        let service = run.services.create(name, spec_needing(kind)).await?;
         run.services.delete(name).await?;
         return Ok(vec![service]);
     }
-    let manifest = run.services.manifest(name, needing(kind));
+    let manifest = run.services.manifest(name, spec_needing(kind));
     try_join_all((0..WEBHOOK_CALLS).map(|_| run.services.dry_run(&manifest))).await
 }
 
@@ -122,12 +122,16 @@ async fn create_pool(run: &Context<'_>, survey: &Survey) -> Outcome<Vec<Value>> 
 pub(super) async fn service_cidr(run: &Context<'_>) -> Outcome {
     let survey = run.survey().await?;
     survey.require_service_cidrs()?;
-    if survey.bands.own_pool(survey.primary).is_some_and(|pool| pool.spec.fallback == Fallback::Forbidden) {
+    if survey
+        .bands
+        .selected_pool(survey.primary)
+        .is_some_and(|pool| pool.spec.fallback == Fallback::Forbidden)
+    {
         return Err(Stop::skip("a ServicePool forbids addresses outside its own ranges"));
     }
     let [network, address] = [0, 1].map(|host| benchmarking_address(survey.primary, run.seed, host));
     let (cidr, address) = (cidr_of_four(network), Value::Address(address));
-    if survey.server_has(address) {
+    if survey.is_in_server_range(address) {
         return Err(Stop::skip(format!("a ServiceCIDR already covers the test range {cidr}")));
     }
     let object = json!({
@@ -140,7 +144,7 @@ pub(super) async fn service_cidr(run: &Context<'_>) -> Outcome {
     run.api.create(SERVICE_CIDRS, &object).await?;
     let is_ready = async || run.api.check_condition(&path, "Ready", "True").await;
     run.controllers.wait_for(Controller::ServiceCidr, is_ready).await?;
-    run.api.eventually(async || run.services.create("service-cidr", requesting(address)).await).await?;
+    run.api.eventually(async || run.services.create("service-cidr", spec_requesting(address)).await).await?;
     wait_for_record(run, survey, "service-cidr", address).await?;
     run.api.delete(&path).await?;
     run.api.wait_for_condition(&path, "Ready", "False").await?;

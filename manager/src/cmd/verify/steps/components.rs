@@ -15,7 +15,7 @@ use service_controllers::health::annotation::ORIGINAL_CONDITIONS;
 use crate::cmd::verify::api::{Response, condition, is_ready, name_of, text};
 use crate::cmd::verify::context::Context;
 use crate::cmd::verify::outcome::{Outcome, Stop, ensure};
-use crate::cmd::verify::services::{headless, values};
+use crate::cmd::verify::services::{headless_spec, values};
 use crate::cmd::verify::{installed, workload};
 
 /// The number of concurrent admission requests, which are meant to reach several webhook replicas. The API server prefers its open
@@ -59,17 +59,18 @@ pub(super) async fn webhook(run: &Context<'_>) -> Outcome {
         return Err(Stop::skip("the webhook is not installed"));
     }
     run.api.eventually(async || try_join_all((0..WEBHOOK_CALLS).map(|_| call_webhook(run))).await).await?;
-    run.services.create("webhook", headless("none")).await?;
+    run.services.create("webhook", headless_spec("none")).await?;
     let patch = with_marked_port(json!({}));
-    let update =
-        async || ensure_withdrawn("an update", run.services.try_dry_run_patch("webhook", &patch).await?);
+    let update = async || {
+        ensure_marked_port_removed("an update", run.services.try_dry_run_patch("webhook", &patch).await?)
+    };
     run.api.eventually(update).await?;
     Ok("the API server calls the webhook and applies its response".to_owned())
 }
 
 pub(super) async fn call_webhook(run: &Context<'_>) -> Outcome<()> {
-    let service = with_marked_port(run.services.manifest("webhook-call", headless("none")));
-    ensure_withdrawn("a create", run.services.try_dry_run(&service).await?)
+    let service = with_marked_port(run.services.manifest("webhook-call", headless_spec("none")));
+    ensure_marked_port_removed("a create", run.services.try_dry_run(&service).await?)
 }
 
 /// Adds a node port to a Service, and marks the port as an earlier choice of the webhook.
@@ -82,14 +83,14 @@ fn with_marked_port(mut service: Json) -> Json {
     service
 }
 
-fn ensure_withdrawn(operation: &str, response: Response) -> Outcome<()> {
-    let is_withdrawn = match response {
+fn ensure_marked_port_removed(operation: &str, response: Response) -> Outcome<()> {
+    let is_port_removed = match response {
         // A headless Service that still has the node port is invalid.
         Err(rejection) if rejection.code == 422 => false,
         response => !values(&response?).contains(&Value::Port(MARKED_PORT)),
     };
     ensure(
-        is_withdrawn,
+        is_port_removed,
         "a response from the webhook",
         format!("that the API server handled {operation} without one"),
     )
@@ -107,7 +108,8 @@ pub(super) async fn load_balancer(run: &Context<'_>) -> Outcome {
     if !run.installed.has_load_balancer() {
         return Err(skip_absent(run, "the load balancer is not installed"));
     }
-    let path = run.services.path_of(name_of(&run.services.create("load-balancer", headless("none")).await?));
+    let path =
+        run.services.path_of(name_of(&run.services.create("load-balancer", headless_spec("none")).await?));
     let patch = json!({"status": status_with(ASSIGNED_CONDITION, "a test of the controller")});
     run.api.patch(&format!("{path}/status"), &patch).await?;
     let check = async || {

@@ -44,7 +44,7 @@ pub(super) const STEPS: &[Step] = &[
     .needs(&[(&["create", "get"], "endpointslices.discovery.k8s.io")]),
     Step::new("ranges", |run| Box::pin(setup::ranges(run)), SHOW_RANGES),
     Step::new("node-port-range", |run| Box::pin(setup::node_port_range(run)), SHOW_ALLOCATORS)
-        .in_a_lab(SHOW_RANGES),
+        .with_lab_command(SHOW_RANGES),
     Step::new(
         "ip-families",
         |run| Box::pin(setup::ip_families(run)),
@@ -64,7 +64,7 @@ pub(super) const STEPS: &[Step] = &[
         |run| Box::pin(allocation::port_records(run)),
         "kubectl describe pods -A -l app=service-ledger",
     )
-    .in_a_lab("kubectl get nodeports")
+    .with_lab_command("kubectl get nodeports")
     .needs(&[(&["get"], "nodeports.service-control-plane.io")]),
     Step::new("slice-writer", |run| Box::pin(slices::slice_writer(run)), SHOW_SLICES).needs(&[SLICES]),
     Step::new("endpoints-writer", |run| Box::pin(slices::endpoints_writer(run)), SHOW_SLICES)
@@ -94,7 +94,7 @@ pub(super) const STEPS: &[Step] = &[
     }),
     // This step is last, because its pool applies to the namespace until the webhook has seen the deletion.
     Step::new("pool", |run| Box::pin(cluster_scoped::pool(run)), SHOW_ALLOCATORS)
-        .in_a_lab(SHOW_RANGES)
+        .with_lab_command(SHOW_RANGES)
         .needs(&[(&["create", "get", "delete"], "servicepools.service-control-plane.io")])
         .opt_in(|args| (!args.pools).then_some("needs --pools, because it creates a ServicePool")),
 ];
@@ -106,9 +106,9 @@ pub(super) struct Step {
     pub(super) name: &'static str,
     pub(super) run: Run,
     /// The command that is suggested to the user after a failure. It cannot use the scratch namespace, which is gone by then.
-    next: &'static str,
+    next_command: &'static str,
     /// The command that is suggested instead in a lab, whose components are not pods.
-    next_in_a_lab: &'static str,
+    next_command_in_lab: &'static str,
     /// The permissions that the step needs in addition to the permissions that every run needs.
     pub(super) permissions: &'static [Permission],
     /// Returns the reason to skip the step, if the user has to opt in and has not.
@@ -116,17 +116,24 @@ pub(super) struct Step {
 }
 
 impl Step {
-    const fn new(name: &'static str, run: Run, next: &'static str) -> Self {
-        Self { name, run, next, next_in_a_lab: next, permissions: &[], missing_flag: |_| None }
+    const fn new(name: &'static str, run: Run, next_command: &'static str) -> Self {
+        Self {
+            name,
+            run,
+            next_command,
+            next_command_in_lab: next_command,
+            permissions: &[],
+            missing_flag: |_| None,
+        }
     }
 
     /// The command that is suggested to the user after a failure.
-    pub(super) fn next(&self, is_lab: bool) -> &'static str {
-        if is_lab { self.next_in_a_lab } else { self.next }
+    pub(super) fn suggested_command(&self, is_lab: bool) -> &'static str {
+        if is_lab { self.next_command_in_lab } else { self.next_command }
     }
 
-    const fn in_a_lab(self, next_in_a_lab: &'static str) -> Self {
-        Self { next_in_a_lab, ..self }
+    const fn with_lab_command(self, next_command_in_lab: &'static str) -> Self {
+        Self { next_command_in_lab, ..self }
     }
 
     const fn needs(self, permissions: &'static [Permission]) -> Self {

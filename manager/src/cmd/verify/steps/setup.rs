@@ -9,8 +9,8 @@ use crate::cmd::verify::api::name_of;
 use crate::cmd::verify::bands::port_range;
 use crate::cmd::verify::context::Context;
 use crate::cmd::verify::installed::{self, LEDGER, WEBHOOK};
-use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
-use crate::cmd::verify::services::needing;
+use crate::cmd::verify::outcome::{Outcome, Stop, comma_separated, ensure};
+use crate::cmd::verify::services::spec_needing;
 use crate::cmd::verify::survey::{Survey, prefixes};
 
 pub(super) async fn ranges(run: &Context<'_>) -> Outcome {
@@ -23,12 +23,15 @@ pub(super) async fn ranges(run: &Context<'_>) -> Outcome {
             return Err(unusable_pool(survey, pool, kind));
         }
         // Only a Service that gets its values shows that the allocation controller is running.
-        let tests_controller = survey.allocates_later && survey.bands.shortage(kind).is_none();
+        let tests_controller = survey.allocates_asynchronously && survey.bands.shortage(kind).is_none();
         if tests_controller || survey.bands.is_full(kind) {
             ensure_allocatable(run, survey, kind).await?;
         }
-        let pool =
-            survey.bands.own_pool_name(kind).map(|pool| format!(", ServicePool {pool}")).unwrap_or_default();
+        let pool = survey
+            .bands
+            .selected_pool_name(kind)
+            .map(|pool| format!(", ServicePool {pool}"))
+            .unwrap_or_default();
         lines.push(format!(
             "{}{pool}: allocated by {}",
             kind.noun(),
@@ -36,18 +39,21 @@ pub(super) async fn ranges(run: &Context<'_>) -> Outcome {
         ));
         lines.extend(ranges.iter().map(|range| format!("  {range}")));
     }
-    lines.extend(survey.node_port_obstacle.iter().map(|obstacle| format!("  not tested: {obstacle}")));
+    lines.extend(
+        survey.node_port_restriction.iter().map(|restriction| format!("  not tested: {restriction}")),
+    );
     Ok(lines.join("\n"))
 }
 
 fn unusable_pool(survey: &Survey, pool: &str, kind: Kind) -> Stop {
-    let own = listed(survey.bands.ranges(kind).into_iter().map(|range| range.name));
-    let server = survey.bands.server.iter().filter(|range| range.kind == kind).map(|range| &range.name);
+    let pool_ranges = comma_separated(survey.bands.ranges(kind).into_iter().map(|range| range.name));
+    let server_ranges =
+        survey.bands.server_ranges.iter().filter(|range| range.kind == kind).map(|range| &range.name);
     Stop::fail(
         format!("ServicePool {pool} to have usable {}", kind.noun()),
         format!(
-            "only {own}, which is outside the API server's {} or belongs to another pool",
-            listed(server)
+            "only {pool_ranges}, which is outside the API server's {} or belongs to another pool",
+            comma_separated(server_ranges)
         ),
     )
 }
@@ -55,7 +61,7 @@ fn unusable_pool(survey: &Survey, pool: &str, kind: Kind) -> Stop {
 /// Checks that a new Service gets a value of this kind. That can succeed even if the Service's pool is full, because the pool may allow a
 /// fallback to values outside it.
 async fn ensure_allocatable(run: &Context<'_>, survey: &Survey, kind: Kind) -> Outcome<()> {
-    match allocation_failure(run, survey, "ranges", needing(kind)).await {
+    match allocation_failure(run, survey, "ranges", spec_needing(kind)).await {
         Ok(None) => run.services.delete("ranges").await,
         Ok(Some(failure)) => Err(Stop::fail(format!("free {} for a new Service", kind.noun()), failure)),
         // A policy forbids such Services, so the cluster needs no values for them.
@@ -66,11 +72,11 @@ async fn ensure_allocatable(run: &Context<'_>, survey: &Survey, kind: Kind) -> O
 
 fn allocator(run: &Context<'_>, survey: &Survey, kind: Kind, webhook_responds: bool) -> &'static str {
     let bands = &survey.bands;
-    if survey.allocates_later {
+    if survey.allocates_asynchronously {
         "service-allocation-controller"
     } else if run.installed.is_lab {
         "the lab"
-    } else if webhook_responds && bands.own_pool(kind).is_some() {
+    } else if webhook_responds && bands.selected_pool(kind).is_some() {
         "the webhook"
     } else if webhook_responds && !(bands.pools.is_empty() && bands.port_ranges.is_empty()) {
         "kube-apiserver, or by the webhook where a pool or range restricts them"
@@ -83,13 +89,13 @@ pub(super) async fn node_port_range(run: &Context<'_>) -> Outcome {
     require_allocation_component(run)?;
     let survey = run.survey().await?;
     let bands = &survey.bands;
-    let server: Vec<&str> = bands
-        .server
+    let server_ranges: Vec<&str> = bands
+        .server_ranges
         .iter()
         .filter(|range| range.kind == Kind::Port)
         .map(|range| range.name.as_str())
         .collect();
-    if server.is_empty() {
+    if server_ranges.is_empty() {
         survey.require_node_ports()?;
     }
     // A NodePortRange of this name replaces the components' flags.
@@ -110,14 +116,16 @@ pub(super) async fn node_port_range(run: &Context<'_>) -> Outcome {
         return Err(Stop::skip("no workload in the cluster shows the flags of the webhook or the ledger"));
     }
     for (owner, range) in &settings {
-        let expected =
-            format!("{owner} to have the API server's --service-node-port-range={}", listed(&server));
-        ensure(server.contains(&range.to_string().as_str()), expected, range.to_string())?;
+        let expected = format!(
+            "{owner} to have the API server's --service-node-port-range={}",
+            comma_separated(&server_ranges)
+        );
+        ensure(server_ranges.contains(&range.to_string().as_str()), expected, range.to_string())?;
     }
     Ok(format!(
         "the API server's {} matches {}",
-        listed(server),
-        listed(settings.iter().map(|(owner, _)| owner))
+        comma_separated(server_ranges),
+        comma_separated(settings.iter().map(|(owner, _)| owner))
     ))
 }
 
@@ -128,12 +136,12 @@ pub(super) async fn ip_families(run: &Context<'_>) -> Outcome {
     survey.require_service_cidrs()?;
     let default = survey.service_cidrs.iter().filter(|cidr| name_of(cidr) == "kubernetes");
     let cidrs: Vec<_> = default.flat_map(prefixes).collect();
-    let families = listed(survey.families.iter().map(|kind| kind.noun()));
+    let families = comma_separated(survey.families.iter().map(|kind| kind.noun()));
     let agree = cidrs.iter().map(|cidr| Kind::of(cidr.family())).eq(survey.families.iter().copied());
     ensure(
         agree,
         format!("ServiceCIDR kubernetes to have the API server's families: {families}"),
-        listed(cidrs),
+        comma_separated(cidrs),
     )?;
     Ok(format!("the API server and ServiceCIDR kubernetes both have {families}"))
 }

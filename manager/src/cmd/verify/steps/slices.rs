@@ -11,8 +11,8 @@ use crate::cmd::verify::api::{NAMESPACES, items, name_of, text};
 use crate::cmd::verify::backends::PORT_NAME;
 use crate::cmd::verify::context::Context;
 use crate::cmd::verify::installed::CONTROLLERS;
-use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
-use crate::cmd::verify::services::{STEP_LABEL, headless};
+use crate::cmd::verify::outcome::{Outcome, Stop, comma_separated, ensure};
+use crate::cmd::verify::services::{STEP_LABEL, headless_spec};
 
 const PORT: u16 = 8080;
 /// The number of Services that are created to detect a second controller. If two controllers run, either may write first for a single
@@ -53,7 +53,7 @@ async fn find_writers(
     let samples = if is_replaced { WRITER_SAMPLES } else { 1 };
     let mut written = Vec::new();
     for index in 0..samples {
-        let service = run.services.create(&format!("{name}-{index}"), headless("none")).await?;
+        let service = run.services.create(&format!("{name}-{index}"), headless_spec("none")).await?;
         let check = async || {
             let objects = read(&service).await?;
             ensure(!objects.is_empty(), format!("{noun} for a Service with a selector"), "none")?;
@@ -78,7 +78,7 @@ pub(super) async fn slice_labels(run: &Context<'_>) -> Outcome {
     let step = "slice-labels";
     let pods = run.backends.start(step, &[PORT], None).await?;
     run.backends.set_ready(&pods[0], true).await?;
-    let samples = if survey.allocates_later { PENDING_SAMPLES } else { 1 };
+    let samples = if survey.allocates_asynchronously { PENDING_SAMPLES } else { 1 };
     for index in 0..samples {
         let spec = json!({"ipFamilyPolicy": "PreferDualStack", "selector": {STEP_LABEL: step}});
         let service = run.services.create(&format!("{step}-{index}"), spec).await?;
@@ -101,7 +101,7 @@ fn label_that_hides(slice: &Json, service: &Json) -> Option<&'static str> {
 
 pub(super) async fn conditions(run: &Context<'_>) -> Outcome {
     let pods = run.backends.start("conditions", &[PORT], None).await?;
-    let service = run.services.create("conditions", headless("conditions")).await?;
+    let service = run.services.create("conditions", headless_spec("conditions")).await?;
     let pod = &pods[0];
     let describe = |_: &Json, endpoint: &Json| {
         let condition = |name| format!("{name}={}", endpoint["conditions"][name]);
@@ -126,13 +126,13 @@ pub(super) async fn conditions(run: &Context<'_>) -> Outcome {
 pub(super) async fn named_ports(run: &Context<'_>) -> Outcome {
     let ports = [PORT, PORT + 1];
     let pods = run.backends.start("named-ports", &ports, None).await?;
-    let mut spec = headless("named-ports");
+    let mut spec = headless_spec("named-ports");
     spec["ports"] = json!([{"port": 80, "targetPort": PORT_NAME}]);
     let service = run.services.create("named-ports", spec).await?;
     let expected =
         pods.iter().zip(ports).flat_map(|(pod, port)| endpoints_of(&service, pod, &format!("port {port}")));
     expect_endpoints(run, &service, expected.collect(), describe_ports).await?;
-    Ok(format!("one port name resolved to each pod's own number: {}", listed(ports)))
+    Ok(format!("one port name resolved to each pod's own number: {}", comma_separated(ports)))
 }
 
 pub(super) async fn mirroring(run: &Context<'_>) -> Outcome {
@@ -161,7 +161,7 @@ pub(super) async fn zone_hints(run: &Context<'_>) -> Outcome {
     let nodes = run.backends.usable_nodes().await?;
     let zone = nodes.iter().map(|node| text(&node["metadata"]["labels"][ZONE])).find(|zone| !zone.is_empty());
     let zone = zone.ok_or_else(|| Stop::skip(format!("no usable node has the label {ZONE}")))?;
-    let mut spec = headless("zone-hints");
+    let mut spec = headless_spec("zone-hints");
     spec["trafficDistribution"] = "PreferClose".into();
     let service = run.services.create("zone-hints", spec).await?;
     if service["spec"]["trafficDistribution"].is_null() {
@@ -172,7 +172,11 @@ pub(super) async fn zone_hints(run: &Context<'_>) -> Outcome {
     let expected = endpoints_of(&service, &pods[0], &format!("in zone {zone} with hints for {zone}"));
     let describe = |_: &Json, endpoint: &Json| {
         let hints = items(&endpoint["hints"]["forZones"]).map(|hint| text(&hint["name"]));
-        format!("in zone {} with hints for {}", listed(endpoint["zone"].as_str()), listed(hints))
+        format!(
+            "in zone {} with hints for {}",
+            comma_separated(endpoint["zone"].as_str()),
+            comma_separated(hints)
+        )
     };
     expect_endpoints(run, &service, expected, describe).await?;
     Ok(format!("an endpoint in zone {zone} has a hint for that zone"))
@@ -181,14 +185,14 @@ pub(super) async fn zone_hints(run: &Context<'_>) -> Outcome {
 pub(super) async fn split(run: &Context<'_>) -> Outcome {
     let limit = usize::from(run.args.max_endpoints_per_slice);
     let pods = run.backends.start("slice-split", &vec![PORT; limit + 1], None).await?;
-    let mut spec = headless("slice-split");
+    let mut spec = headless_spec("slice-split");
     spec["ipFamilyPolicy"] = "SingleStack".into();
     let service = run.services.create("slice-split", spec).await?;
     let expected = pods.iter().flat_map(|pod| endpoints_of(&service, pod, "port 80"));
     let slices = expect_endpoints(run, &service, expected.collect(), describe_ports).await?;
     let mut sizes: Vec<usize> = slices.iter().map(|slice| items(&slice["endpoints"]).count()).collect();
     sizes.sort_unstable();
-    let seen = format!("slices of {} endpoints", listed(sizes.iter().rev()));
+    let seen = format!("slices of {} endpoints", comma_separated(sizes.iter().rev()));
     ensure(
         sizes.last() == Some(&limit),
         format!("a split at {limit} endpoints (--max-endpoints-per-slice)"),
@@ -232,7 +236,11 @@ async fn expect_endpoints(
             }
         }
         seen.sort();
-        ensure(seen == expected, format!("these endpoints: {}", listed(&expected)), listed(&seen))?;
+        ensure(
+            seen == expected,
+            format!("these endpoints: {}", comma_separated(&expected)),
+            comma_separated(&seen),
+        )?;
         Ok(slices)
     };
     run.api.eventually(check).await
@@ -250,7 +258,7 @@ fn endpoints_of(service: &Json, pod: &Json, description: &str) -> Vec<String> {
 }
 
 fn describe_ports(slice: &Json, _endpoint: &Json) -> String {
-    format!("port {}", listed(items(&slice["ports"]).map(|port| &port["port"])))
+    format!("port {}", comma_separated(items(&slice["ports"]).map(|port| &port["port"])))
 }
 
 /// The field managers of these objects. Our controllers use the same `managed-by` labels as kube-controller-manager, so only the field
@@ -262,5 +270,5 @@ fn managers(objects: &[Json]) -> BTreeSet<&str> {
 
 fn writers(objects: &[Json]) -> String {
     let managers = managers(objects);
-    if managers.is_empty() { "an unnamed controller".to_owned() } else { listed(managers) }
+    if managers.is_empty() { "an unnamed controller".to_owned() } else { comma_separated(managers) }
 }
