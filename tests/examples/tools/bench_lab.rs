@@ -51,7 +51,7 @@ fn mib(bytes: u64) -> f64 {
 }
 
 /// Measures the server's CPU time to create and delete one Service, at several utilisation levels of a /16.
-async fn fill(bench: &Bench) -> Outcome<()> {
+async fn measure_cpu_by_utilisation(bench: &Bench) -> Outcome<()> {
     const PAIRS: usize = 4_000;
     println!("## Server CPU per Service created and deleted, /16, {CONNECTIONS} connections\n");
     println!("| taken | CPU, ms per pair | create p99, ms | delete p99, ms | memory, MiB |");
@@ -114,27 +114,27 @@ async fn start(bench: &Bench) -> Outcome<()> {
     println!("| what | ready after, s | resident, MiB | peak, MiB |\n| --- | --- | --- | --- |");
     let dir = tempfile::tempdir()?;
     let path = dir.path().to_string_lossy().into_owned();
-    let line = |what: &str, ready: Option<Duration>, server: &Server| -> Outcome<()> {
+    let print_row = |what: &str, ready: Option<Duration>, server: &Server| -> Outcome<()> {
         let memory = usage::memory(pid(server))?;
         let ready = ready.map_or("-".to_owned(), |ready| format!("{:.2}", ready.as_secs_f64()));
         println!("| {what} | {ready} | {:.0} | {:.0} |", mib(memory.resident), mib(memory.peak));
         Ok(())
     };
-    let begun = Instant::now();
+    let started = Instant::now();
     let server = bench.server(None).await?;
-    line("empty, in memory", Some(begun.elapsed()), &server)?;
+    print_row("empty, in memory", Some(started.elapsed()), &server)?;
     send_all(&server.target, creations(NAMESPACE, "m", 0..SERVICES), CONNECTIONS).await?;
-    line(&format!("{SERVICES} Services created, in memory"), None, &server)?;
+    print_row(&format!("{SERVICES} Services created, in memory"), None, &server)?;
     server.stop().await?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let server = bench.server(Some(&path)).await?;
-    line("empty, data directory", Some(begun.elapsed()), &server)?;
+    print_row("empty, data directory", Some(started.elapsed()), &server)?;
     send_all(&server.target, creations(NAMESPACE, "m", 0..SERVICES), CONNECTIONS).await?;
-    line(&format!("{SERVICES} Services created, data directory"), None, &server)?;
+    print_row(&format!("{SERVICES} Services created, data directory"), None, &server)?;
     server.stop().await?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let server = bench.server(Some(&path)).await?;
-    line(&format!("started with {SERVICES} Services"), Some(begun.elapsed()), &server)?;
+    print_row(&format!("started with {SERVICES} Services"), Some(started.elapsed()), &server)?;
     server.stop().await?;
     println!();
     Ok(())
@@ -166,7 +166,7 @@ async fn watch(bench: &Bench) -> Outcome<()> {
     Ok(())
 }
 
-async fn benches(binary: PathBuf, chosen: &[String]) -> Outcome<()> {
+async fn run_benchmarks(binary: PathBuf, chosen: &[String]) -> Outcome<()> {
     let options = ServerOptions {
         service_cidrs: vec!["10.96.0.0/16".to_owned()],
         node_port_range: "30000-32767".to_owned(),
@@ -174,7 +174,7 @@ async fn benches(binary: PathBuf, chosen: &[String]) -> Outcome<()> {
     let bench = Bench { launcher: Launcher::Binary(binary), options };
     let wanted = |name: &str| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
     if wanted("fill") {
-        fill(&bench).await?;
+        measure_cpu_by_utilisation(&bench).await?;
     }
     if wanted("rate") {
         rate(&bench).await?;
@@ -195,7 +195,7 @@ pub(crate) async fn main() -> ExitCode {
         eprintln!("{HELP}");
         return ExitCode::from(2);
     };
-    match benches(PathBuf::from(binary), &arguments.collect::<Vec<_>>()).await {
+    match run_benchmarks(PathBuf::from(binary), &arguments.collect::<Vec<_>>()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");

@@ -39,7 +39,7 @@ const CHANGES: u64 = 10;
 const SAMPLES: usize = 50;
 
 /// Returns the requests that create `count` Services, each with an EndpointSlice of three endpoints.
-fn objects(count: usize) -> Vec<LoadRequest> {
+fn creation_requests(count: usize) -> Vec<LoadRequest> {
     let mut requests = Vec::with_capacity(2 * count);
     for n in 0..count {
         let name = format!("service-{n}");
@@ -71,9 +71,9 @@ impl Viewer {
         Ok(Self { body: response.into_body(), text: String::new() })
     }
 
-    /// Reads events until they contain `words`.
-    async fn until(&mut self, words: &str) -> Outcome<()> {
-        while !self.text.contains(words) {
+    /// Reads events until they contain `expected`.
+    async fn until(&mut self, expected: &str) -> Outcome<()> {
+        while !self.text.contains(expected) {
             let frame = self.body.frame().await.ok_or("the event stream closed")??;
             self.text += &String::from_utf8_lossy(frame.data_ref().unwrap_or(&Bytes::new()));
         }
@@ -100,7 +100,12 @@ async fn cpu_percent(process: &Process, work: impl Future<Output = Outcome<()>>)
 }
 
 /// Changes Services at a fixed rate, and records in `delays` how long the sampled changes took to reach the viewer.
-async fn changes(lab: &Client, count: usize, viewer: &mut Viewer, delays: &mut Vec<Duration>) -> Outcome<()> {
+async fn change_services(
+    lab: &Client,
+    count: usize,
+    viewer: &mut Viewer,
+    delays: &mut Vec<Duration>,
+) -> Outcome<()> {
     let start = Instant::now();
     for n in 0..WINDOW.as_secs() * CHANGES {
         let due = start + Duration::from_secs(n) / u32::try_from(CHANGES)?;
@@ -126,7 +131,7 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
     let options =
         ServerOptions { service_cidrs: vec!["10.96.0.0/12".into()], node_port_range: "30000-32767".into() };
     let server = Launcher::Binary(binary.into()).start(&options, &["--controllers=none"]).await?;
-    send_all(&server.target, objects(count), CONNECTIONS).await?;
+    send_all(&server.target, creation_requests(count), CONNECTIONS).await?;
     let kubeconfig = server.dir.path().join("bench.kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&server.target.url()))?;
     let mut command = Command::new(binary);
@@ -136,7 +141,7 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
     let target = Target { token: server.target.token.clone(), ..secure_port(&process)? };
     let (page, lab) = (Client::new(target.clone()), Client::new(server.target.clone()));
     println!("| {count} Services, as many slices and IPAddresses | |\n| --- | --- |");
-    let quiet = usage::memory(pid(&process))?.resident;
+    let idle_memory = usage::memory(pid(&process))?.resident;
     let idle = cpu_percent(&process, async { Ok(()) }).await?;
     println!("| CPU without a viewer | {idle:.2} % |");
 
@@ -153,7 +158,7 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
     };
     size += body.len();
     println!("| first viewer: until fully loaded | {:.0} ms |", millis(start.elapsed()));
-    let mut took = Vec::with_capacity(SAMPLES);
+    let mut latencies = Vec::with_capacity(SAMPLES);
     for n in 0..SAMPLES {
         // Change a Service before each request, so that the response has to be rebuilt.
         let patch = json!({"metadata": {"labels": {"n": n.to_string()}}, "spec": {"ports": [{"port": 500 + n, "protocol": "TCP"}]}});
@@ -161,19 +166,20 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
         viewer.until(&format!("\"port\":{}", 500 + n)).await?;
         let start = Instant::now();
         page.send(Request::builder().uri("/page/data").body(Bytes::new())?).await?;
-        took.push(start.elapsed());
+        latencies.push(start.elapsed());
     }
-    took.sort_unstable();
+    latencies.sort_unstable();
     println!(
         "| all rows, {:.2} MiB: p50 / p99 | {:.1} / {:.1} ms |",
         size as f64 / f64::from(1 << 20),
-        millis(percentile(&took, 0.5)),
-        millis(percentile(&took, 0.99))
+        millis(percentile(&latencies, 0.5)),
+        millis(percentile(&latencies, 0.99))
     );
     let with_viewer = cpu_percent(&process, async { Ok(()) }).await?;
     println!("| CPU with one viewer and no changes | {with_viewer:.2} % |");
     let mut delays = Vec::new();
-    let changing = Box::pin(cpu_percent(&process, changes(&lab, count, &mut viewer, &mut delays))).await?;
+    let changing =
+        Box::pin(cpu_percent(&process, change_services(&lab, count, &mut viewer, &mut delays))).await?;
     delays.sort_unstable();
     println!("| CPU with one viewer and {CHANGES} Service changes a second | {changing:.2} % |");
     println!(
@@ -182,7 +188,7 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
         millis(percentile(&delays, 0.99))
     );
     let memory = usage::memory(pid(&process))?.resident;
-    println!("| memory: no viewer / one viewer | {} / {} MiB |", quiet >> 20, memory >> 20);
+    println!("| memory: no viewer / one viewer | {} / {} MiB |", idle_memory >> 20, memory >> 20);
     process.terminate().await?;
     server.stop().await?;
     Ok(())

@@ -33,16 +33,16 @@ struct Server {
 
 /// Formats a request. It uses HTTP/1.0, so that the server does not send a chunked response.
 fn request(line: &str, accept: &str, body: &str) -> String {
-    let keep =
+    let body_headers =
         if body.is_empty() { "" } else { "connection: keep-alive\r\ncontent-type: application/json\r\n" };
     format!(
-        "{line} HTTP/1.0\r\nauthorization: Bearer {TOKEN}\r\naccept: {accept}\r\n{keep}content-length: {}\r\n\r\n{body}",
+        "{line} HTTP/1.0\r\nauthorization: Bearer {TOKEN}\r\naccept: {accept}\r\n{body_headers}content-length: {}\r\n\r\n{body}",
         body.len()
     )
 }
 
 /// Reads the headers of a successful response. Returns the `Content-Length`, or 0 if that header is missing.
-fn head(connection: &mut Connection) -> Outcome<u64> {
+fn read_headers(connection: &mut Connection) -> Outcome<u64> {
     let mut head = String::new();
     while connection.read_line(&mut head)? > 2 {}
     if !head.starts_with("HTTP/1.0 200") {
@@ -74,7 +74,7 @@ impl Server {
         connection
             .get_mut()
             .write_all(request(&format!("GET {}?{query}", kind.path()), accept, "").as_bytes())?;
-        head(&mut connection)?;
+        read_headers(&mut connection)?;
         Ok(connection)
     }
 
@@ -126,7 +126,7 @@ async fn run() -> Outcome<()> {
             writer.get_mut().write_all(updates[number % 2].as_bytes())?;
         }
         for (writer, _, watch) in &mut outputs {
-            let length = head(writer)?;
+            let length = read_headers(writer)?;
             skip(writer, length)?;
             skip_event(watch)?;
         }

@@ -64,7 +64,7 @@ fn arguments() -> Result<Arguments, String> {
     Ok(found)
 }
 
-fn chosen(arguments: &Arguments) -> Result<Vec<Case>, String> {
+fn selected_cases(arguments: &Arguments) -> Result<Vec<Case>, String> {
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
     let load = |folder: &Path| load_folder(folder).map_err(|error| error.to_string());
     let mut cases = Vec::new();
@@ -78,11 +78,11 @@ fn chosen(arguments: &Arguments) -> Result<Vec<Case>, String> {
         } else if path.is_file() {
             cases.push(Case::load(path).map_err(|error| error.to_string())?);
         } else {
-            let fits = |case: &Case| {
+            let is_selected = |case: &Case| {
                 name.strip_suffix('*').map_or(case.name == *name, |part| case.name.contains(part))
             };
             let all = [load(&recorded.join("api"))?, load(&recorded.join("controllers"))?].concat();
-            let found: Vec<Case> = all.into_iter().filter(fits).collect();
+            let found: Vec<Case> = all.into_iter().filter(is_selected).collect();
             if found.is_empty() {
                 return Err(format!("no case is named {name}"));
             }
@@ -100,8 +100,8 @@ fn chosen(arguments: &Arguments) -> Result<Vec<Case>, String> {
 
 /// Returns the path of the product's binary, which Cargo puts in the parent of this example's directory.
 fn built_binary() -> PathBuf {
-    let own = std::env::current_exe().unwrap_or_default();
-    own.parent().and_then(Path::parent).unwrap_or(Path::new("")).join("service-controller-manager")
+    let executable = std::env::current_exe().unwrap_or_default();
+    executable.parent().and_then(Path::parent).unwrap_or(Path::new("")).join("service-controller-manager")
 }
 
 fn options(arguments: &Arguments) -> Result<Options, String> {
@@ -127,7 +127,7 @@ fn options(arguments: &Arguments) -> Result<Options, String> {
 }
 
 async fn replay(arguments: &Arguments) -> Result<bool, String> {
-    let cases = chosen(arguments)?;
+    let cases = selected_cases(arguments)?;
     if arguments.switches.contains("--list") {
         for case in &cases {
             println!("{}: {}", case.name, case.about);

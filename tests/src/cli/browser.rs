@@ -20,7 +20,7 @@ use crate::servers::{
 
 /// The text that precedes the port in chromedriver's output.
 const PORT_PREFIX: &str = "started successfully on port ";
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(50);
 /// Flags that make Chromium run headless, without background requests and without syncing any state.
 const FLAGS: &[&str] = &[
@@ -103,16 +103,16 @@ impl Browser {
         let data = format!("--user-data-dir={}", profile.path().join("profile").display());
         // Chromium refuses to start as root with its sandbox on. The profile directory was just created, so its owner shows whether the
         // current user is root.
-        let root =
+        let is_root =
             profile.path().metadata().is_ok_and(|meta| std::os::unix::fs::MetadataExt::uid(&meta) == 0);
         let arguments: Vec<&str> =
-            FLAGS.iter().copied().chain([&*data]).chain(root.then_some("--no-sandbox")).collect();
-        let wanted = json!({"capabilities": {"alwaysMatch": {
+            FLAGS.iter().copied().chain([&*data]).chain(is_root.then_some("--no-sandbox")).collect();
+        let capabilities = json!({"capabilities": {"alwaysMatch": {
             "browserName": "chrome", "acceptInsecureCerts": true,
             "goog:chromeOptions": {"args": arguments}, "goog:loggingPrefs": {"browser": "ALL"},
         }}});
-        let begun = webdriver_call(&client, "POST", "/session", &wanted).await?;
-        let session = begun["sessionId"].as_str().unwrap_or_default().to_owned();
+        let new_session = webdriver_call(&client, "POST", "/session", &capabilities).await?;
+        let session = new_session["sessionId"].as_str().unwrap_or_default().to_owned();
         Ok(Self { client, session, process, _profile: profile })
     }
 
@@ -148,7 +148,7 @@ impl Browser {
 
     /// Waits until a script returns a truthy value, and returns that value.
     pub async fn until(&self, script: &str) -> Result<Value, BrowserError> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let value = self.run(script).await?;
             if !matches!(value, Value::Null | Value::Bool(false)) && value != 0 && value != "" {

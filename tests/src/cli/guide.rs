@@ -67,7 +67,7 @@ pub fn retry(goal: &str, mut attempt: impl FnMut() -> (bool, String)) -> String 
 fn run_block(run: &mut impl FnMut(&str) -> (bool, String), commands: &[String], expected: &str) {
     let mut output = String::new();
     for command in commands {
-        if only_reads(command) {
+        if is_read_only(command) {
             output += &retry(command, || run(command));
         } else {
             let (succeeded, printed) = run(command);
@@ -77,7 +77,7 @@ fn run_block(run: &mut impl FnMut(&str) -> (bool, String), commands: &[String], 
     }
     if !shows(&output, expected) {
         retry(expected, || {
-            let reads = commands.iter().filter(|command| only_reads(command));
+            let reads = commands.iter().filter(|command| is_read_only(command));
             let output = reads.fold(output.clone(), |all, command| all + &run(command).1);
             (shows(&output, expected), output)
         });
@@ -99,7 +99,7 @@ fn commands(script: &str) -> Vec<String> {
     commands
 }
 
-fn only_reads(command: &str) -> bool {
+fn is_read_only(command: &str) -> bool {
     let words: Vec<&str> = command.split_whitespace().collect();
     !command.ends_with("# fails")
         && matches!(

@@ -8,7 +8,7 @@ use tokio::{
     time::timeout,
 };
 
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A kubectl and the server that it talks to.
 #[derive(Debug, Clone)]
@@ -69,7 +69,7 @@ impl Kubectl {
             // kubectl may exit without reading its input.
             let _ = stdin.write_all(input.as_bytes()).await;
         }
-        let output = timeout(PATIENCE, child.wait_with_output()).await??;
+        let output = timeout(TIMEOUT, child.wait_with_output()).await??;
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         Ok(Output { success: output.status.success(), out: text(output.stdout), err: text(output.stderr) })
     }
@@ -92,7 +92,7 @@ pub struct Watched {
 impl Watched {
     /// Returns the next line, or fails after a timeout.
     pub async fn line(&mut self) -> std::io::Result<String> {
-        let line = timeout(PATIENCE, self.lines.next_line()).await??;
+        let line = timeout(TIMEOUT, self.lines.next_line()).await??;
         line.ok_or_else(|| std::io::Error::other("the watch ended"))
     }
 }

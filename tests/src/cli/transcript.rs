@@ -137,7 +137,11 @@ mod tests {
     #[case("svc \"x\" deleted{from}", "svc \"x\" deleted", true)]
     #[case("svc \"x\" deleted{from}", "svc \"x\" deleted from space", false)]
     #[case("{\"clientIP\":{\"timeoutSeconds\":10800}}", "{\"clientIP\":{\"timeoutSeconds\":10800}}", true)]
-    fn lines(#[case] expected: &str, #[case] line: &str, #[case] same: bool) {
+    fn line_matches_handles_placeholders_and_whitespace(
+        #[case] expected: &str,
+        #[case] line: &str,
+        #[case] same: bool,
+    ) {
         assert_eq!(line_matches(expected, line), same);
     }
 

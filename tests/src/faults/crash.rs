@@ -76,7 +76,7 @@ pub async fn run(
     let mut tally = Tally::default();
     for round in 0..=rounds {
         let server = launcher.start(&options, &arguments).await?;
-        let violations = inspect(&server.target, &mut writers, &mut tally).await?;
+        let violations = find_violations(&server.target, &mut writers, &mut tally).await?;
         if !violations.is_empty() {
             return Err(CrashError::Lost { round, violations });
         }
@@ -161,7 +161,7 @@ impl Writer {
                 Ok((200 | 201, response)) => {
                     self.acknowledged += 1;
                     match label {
-                        Some(_) => self.known.insert(name, stripped(response)),
+                        Some(_) => self.known.insert(name, without_managed_fields(response)),
                         None => self.known.remove(&name),
                     };
                 }
@@ -212,8 +212,10 @@ fn change_type(rng: &mut StdRng, service: &mut Value) {
     spec["type"] = json!(kinds.choose(rng));
     // Omit the fields that belong to the old type, so that the server sets or clears them.
     if let Some(spec) = spec.as_object_mut() {
-        for owned in ["healthCheckNodePort", "externalTrafficPolicy", "allocateLoadBalancerNodePorts"] {
-            spec.remove(owned);
+        for type_specific_field in
+            ["healthCheckNodePort", "externalTrafficPolicy", "allocateLoadBalancerNodePorts"]
+        {
+            spec.remove(type_specific_field);
         }
     }
     for port in spec["ports"].as_array_mut().into_iter().flatten() {
@@ -223,14 +225,14 @@ fn change_type(rng: &mut StdRng, service: &mut Value) {
     }
 }
 
-fn stripped(mut service: Value) -> Value {
+fn without_managed_fields(mut service: Value) -> Value {
     crate::replay::normalise::response(&mut service);
     service
 }
 
 /// Compares the stored state with each writer's record, and returns the differences. Unacknowledged writes that were persisted are added to
 /// the record first.
-async fn inspect(
+async fn find_violations(
     target: &Target,
     writers: &mut [Writer],
     tally: &mut Tally,
@@ -245,7 +247,7 @@ async fn inspect(
         let stored: BTreeMap<String, Value> = services
             .iter()
             .filter(|service| invariants::text(service, "metadata.namespace") == namespace)
-            .map(|service| (invariants::text(service, "metadata.name"), typed(service)))
+            .map(|service| (invariants::text(service, "metadata.name"), with_type_meta(service)))
             .collect();
         let pending = writer.in_flight.take();
         tally.in_flight += usize::from(pending.is_some());
@@ -296,8 +298,8 @@ fn adopt_if_persisted(
 }
 
 /// Converts a listed Service to the form that a GET request returns.
-fn typed(service: &Value) -> Value {
-    let mut service = stripped(service.clone());
+fn with_type_meta(service: &Value) -> Value {
+    let mut service = without_managed_fields(service.clone());
     service["kind"] = json!("Service");
     service["apiVersion"] = json!("v1");
     service

@@ -67,7 +67,7 @@ pub struct Outcomes {
 
 /// The desired spec of a Service.
 #[derive(Debug, Clone, PartialEq)]
-struct Wanted {
+struct DesiredSpec {
     kind: &'static str,
     dual: bool,
     /// The requested cluster IP, if any.
@@ -77,12 +77,12 @@ struct Wanted {
     local: bool,
 }
 
-impl Wanted {
+impl DesiredSpec {
     fn has_cluster_ip(&self) -> bool {
         !matches!(self.kind, "None" | "ExternalName")
     }
 
-    fn is_exposed(&self) -> bool {
+    fn has_node_ports(&self) -> bool {
         matches!(self.kind, "NodePort" | "LoadBalancer")
     }
 
@@ -126,18 +126,18 @@ pub async fn run(
         known: BTreeMap::new(),
         outcomes: Outcomes::default(),
     };
-    run.adopt_kubernetes().await?;
+    run.record_kubernetes_service().await?;
     for number in 0..operations {
-        let (what, result) = run.operation().await;
+        let (what, result) = run.run_random_operation().await;
         let differs = |problem| ModelError::Differs { number, seed, what: what.clone(), problem };
         result.map_err(differs)?;
         if number % 50 == 49 {
-            let before = run.settled().await?;
+            let before = run.persistent_objects().await?;
             run.server.stop().await?;
             run.server = launcher.start(&options, &arguments).await?;
             run.outcomes.restarts += 1;
-            run.adopt_kubernetes().await?;
-            let after = run.settled().await?;
+            run.record_kubernetes_service().await?;
+            let after = run.persistent_objects().await?;
             if before != after {
                 return Err(differs(format!("a restart changed {before:?} to {after:?}")));
             }
@@ -160,7 +160,7 @@ impl Run {
         Client::new(self.server.target.clone())
     }
 
-    async fn adopt_kubernetes(&mut self) -> Result<(), HttpError> {
+    async fn record_kubernetes_service(&mut self) -> Result<(), HttpError> {
         let (_, service) = self.client().get(&format!("{SERVICES}/kubernetes")).await?;
         self.known.insert("kubernetes".into(), service);
         Ok(())
@@ -177,13 +177,13 @@ impl Run {
     }
 
     /// Returns the objects that a restart must not change. That excludes the server's own Service, which targets the server's port.
-    async fn settled(&self) -> Result<(Vec<Value>, Vec<Value>), HttpError> {
+    async fn persistent_objects(&self) -> Result<(Vec<Value>, Vec<Value>), HttpError> {
         let (_, mut services, addresses) = self.listing().await?;
         services.retain(|service| invariants::text(service, "metadata.name") != "kubernetes");
         Ok((services, addresses))
     }
 
-    async fn operation(&mut self) -> (String, Result<(), String>) {
+    async fn run_random_operation(&mut self) -> (String, Result<(), String>) {
         let name = format!("s{}", self.rng.random_range(0..NAMES));
         let exists = self.known.contains_key(&name);
         let headless = self
@@ -201,20 +201,20 @@ impl Run {
 
     /// Generates a random spec. Only a new Service is headless or requests specific IP addresses or ports, because the rules for updating
     /// those fields are too complex for the model.
-    fn wanted(&mut self, fresh: bool) -> Wanted {
+    fn wanted(&mut self, is_new: bool) -> DesiredSpec {
         let kinds = ["ClusterIP", "NodePort", "LoadBalancer", "ExternalName", "None"];
-        let kinds = if fresh { &kinds[..] } else { &kinds[..4] };
+        let kinds = if is_new { &kinds[..] } else { &kinds[..4] };
         let kind = kinds.choose(&mut self.rng).copied().unwrap_or("ClusterIP");
         let dual = self.rng.random_bool(0.4);
-        let ip = (fresh && self.rng.random_bool(0.2))
+        let ip = (is_new && self.rng.random_bool(0.2))
             .then(|| format!("10.20.0.{}", self.rng.random_range(33..63)));
         let mut port = || {
             let port = u64::from(self.rng.random_range(PORTS.first..=PORTS.last));
-            (fresh && self.rng.random_bool(0.15)).then_some(port)
+            (is_new && self.rng.random_bool(0.15)).then_some(port)
         };
         let ports = [port(), port(), port()];
         let count = self.rng.random_range(1..=ports.len());
-        Wanted { kind, dual, ip, ports: ports[..count].to_vec(), local: self.rng.random_bool(0.5) }
+        DesiredSpec { kind, dual, ip, ports: ports[..count].to_vec(), local: self.rng.random_bool(0.5) }
     }
 
     async fn delete(&mut self, name: &str) -> Result<(), String> {
@@ -229,7 +229,7 @@ impl Run {
         self.check().await
     }
 
-    async fn write(&mut self, name: &str, wanted: &Wanted, dry_run: bool) -> Result<(), String> {
+    async fn write(&mut self, name: &str, wanted: &DesiredSpec, dry_run: bool) -> Result<(), String> {
         let failed = |error: HttpError| error.to_string();
         let taken = self.taken_by_others(name);
         let old = self.known.get(name);
@@ -245,7 +245,7 @@ impl Run {
         match (prediction, code) {
             (Prediction { taken: false, full: false }, 200 | 201) => {
                 if !dry_run {
-                    check_values(&response, wanted, old, &taken)?;
+                    check_allocations(&response, wanted, old, &taken)?;
                     self.known.insert(name.to_owned(), response);
                     self.outcomes.written += 1;
                     return self.check().await;
@@ -288,7 +288,7 @@ impl Run {
 }
 
 /// Builds the request body for a spec. An update carries the resource version of the existing Service.
-fn body(name: &str, wanted: &Wanted, old: Option<&Value>) -> Value {
+fn body(name: &str, wanted: &DesiredSpec, old: Option<&Value>) -> Value {
     let headless = wanted.kind == "None";
     let ports: Vec<Value> = wanted
         .ports
@@ -296,7 +296,7 @@ fn body(name: &str, wanted: &Wanted, old: Option<&Value>) -> Value {
         .enumerate()
         .map(|(index, node_port)| {
             let mut port = json!({"name": format!("p{index}"), "port": 80 + index});
-            if let Some(node_port) = node_port.filter(|_| wanted.is_exposed()) {
+            if let Some(node_port) = node_port.filter(|_| wanted.has_node_ports()) {
                 port["nodePort"] = json!(node_port);
             }
             port
@@ -325,7 +325,7 @@ fn body(name: &str, wanted: &Wanted, old: Option<&Value>) -> Value {
 }
 
 /// Predicts the outcome of a write, given the allocations of the other Services.
-fn predict(wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Prediction {
+fn predict(wanted: &DesiredSpec, old: Option<&Value>, taken: &Taken) -> Prediction {
     let mut prediction = Prediction::default();
     let old_ips = old.map(invariants::cluster_ips).unwrap_or_default();
     if wanted.has_cluster_ip() {
@@ -333,18 +333,18 @@ fn predict(wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Prediction {
             match wanted.ip.as_ref().filter(|_| index == 0) {
                 Some(ip) => prediction.taken |= taken.ips.contains(ip),
                 None if old_ips.len() > index => {}
-                None => prediction.full |= usable(cidr).all(|ip| taken.ips.contains(&ip)),
+                None => prediction.full |= usable_addresses(cidr).all(|ip| taken.ips.contains(&ip)),
             }
         }
     }
-    if wanted.is_exposed() {
+    if wanted.has_node_ports() {
         let explicit: Vec<u64> = wanted.ports.iter().flatten().copied().collect();
         let mut used: BTreeSet<u64> = explicit.iter().copied().collect();
         prediction.taken |= used.len() < explicit.len() || used.iter().any(|port| taken.ports.contains(port));
-        let carried = old.map(|old| carried_ports(wanted, old)).unwrap_or_default();
+        let retained = old.map(|old| retained_ports(wanted, old)).unwrap_or_default();
         let needed =
-            wanted.ports.len() + usize::from(wanted.has_health_check()) - explicit.len() - carried.len();
-        used.extend(carried);
+            wanted.ports.len() + usize::from(wanted.has_health_check()) - explicit.len() - retained.len();
+        used.extend(retained);
         let free = all_ports().filter(|port| !used.contains(port) && !taken.ports.contains(port)).count();
         prediction.full |= free < needed;
     }
@@ -353,20 +353,20 @@ fn predict(wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Prediction {
 
 /// Returns the node ports that a Service keeps if an update specifies no node ports. These are the node port of each port whose name stays
 /// the same, and the health check node port.
-fn carried_ports(wanted: &Wanted, old: &Value) -> Vec<u64> {
+fn retained_ports(wanted: &DesiredSpec, old: &Value) -> Vec<u64> {
     let number =
         |value: &Value, name: &str| field(value, name).and_then(Value::as_u64).filter(|number| *number > 0);
     let names: BTreeSet<String> = (0..wanted.ports.len()).map(|index| format!("p{index}")).collect();
     let old_ports = field(old, "spec.ports").and_then(Value::as_array).into_iter().flatten();
     let kept = old_ports.filter(|port| names.contains(&invariants::text(port, "name")));
-    let mut carried: Vec<u64> = kept.filter_map(|port| number(port, "nodePort")).collect();
+    let mut retained: Vec<u64> = kept.filter_map(|port| number(port, "nodePort")).collect();
     if wanted.has_health_check() {
-        carried.extend(number(old, "spec.healthCheckNodePort"));
+        retained.extend(number(old, "spec.healthCheckNodePort"));
     }
-    carried
+    retained
 }
 
-fn usable(cidr: &str) -> impl Iterator<Item = String> + use<> {
+fn usable_addresses(cidr: &str) -> impl Iterator<Item = String> + use<> {
     let cidr: Option<IpNet> = cidr.parse().ok();
     let first = cidr.map(|cidr| cidr.network());
     cidr.into_iter()
@@ -381,7 +381,12 @@ fn all_ports() -> impl Iterator<Item = u64> {
 
 /// Checks that the IP addresses and ports in a response were free, and that the server chose no address or port from the lower band of a
 /// range while the upper band had room.
-fn check_values(response: &Value, wanted: &Wanted, old: Option<&Value>, taken: &Taken) -> Result<(), String> {
+fn check_allocations(
+    response: &Value,
+    wanted: &DesiredSpec,
+    old: Option<&Value>,
+    taken: &Taken,
+) -> Result<(), String> {
     let ips = invariants::cluster_ips(response);
     let ports: Vec<u64> = invariants::node_ports(response).into_iter().map(|(_, port)| port).collect();
     if let Some(ip) = ips.iter().find(|ip| taken.ips.contains(*ip)) {
@@ -398,7 +403,10 @@ fn check_values(response: &Value, wanted: &Wanted, old: Option<&Value>, taken: &
     for (ip, cidr) in ips.iter().zip(CIDRS) {
         let upper = |ip: &str| in_upper_band(&Value::from(ip), &format!("$ip:{cidr}:upper"));
         let chosen = !old_ips.contains(ip) && wanted.ip.as_ref() != Some(ip);
-        if chosen && !upper(ip) && usable(cidr).any(|other| upper(&other) && !taken.ips.contains(&other)) {
+        if chosen
+            && !upper(ip)
+            && usable_addresses(cidr).any(|other| upper(&other) && !taken.ips.contains(&other))
+        {
             return Err(format!("{ip} is in the lower band, although the upper band has room"));
         }
     }
@@ -407,9 +415,9 @@ fn check_values(response: &Value, wanted: &Wanted, old: Option<&Value>, taken: &
     let upper = |port: u64| in_upper_band(&Value::from(port), "$port:upper");
     // The Service's previous ports become free only after the update.
     let held = |port: &u64| taken.ports.contains(port) || ports.contains(port) || old_ports.contains(port);
-    let room = all_ports().any(|port| upper(port) && !held(&port));
+    let upper_band_has_room = all_ports().any(|port| upper(port) && !held(&port));
     let chosen = |port: &u64| !old_ports.contains(port) && !wanted.ports.contains(&Some(*port));
-    match ports.iter().find(|port| chosen(port) && !upper(**port)).filter(|_| room) {
+    match ports.iter().find(|port| chosen(port) && !upper(**port)).filter(|_| upper_band_has_room) {
         Some(port) => Err(format!("node port {port} is in the lower band, although the upper band has room")),
         None => Ok(()),
     }
@@ -426,29 +434,33 @@ fn in_upper_band(value: &Value, placeholder: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn wanted(kind: &'static str, dual: bool, ports: &[Option<u64>]) -> Wanted {
-        Wanted { kind, dual, ip: None, ports: ports.to_vec(), local: true }
+    fn wanted(kind: &'static str, dual: bool, ports: &[Option<u64>]) -> DesiredSpec {
+        DesiredSpec { kind, dual, ip: None, ports: ports.to_vec(), local: true }
     }
 
     #[test]
     fn full_ranges_and_conflicts_are_predicted() {
-        let everything = Taken { ips: usable(CIDRS[0]).collect(), ports: all_ports().skip(2).collect() };
-        let foreseen = |wanted: &Wanted| predict(wanted, None, &everything);
-        assert_eq!(foreseen(&wanted("ClusterIP", false, &[None])), Prediction { taken: false, full: true });
-        assert_eq!(foreseen(&wanted("None", false, &[None])), Prediction::default());
-        let ports_only = Taken { ips: BTreeSet::new(), ..everything };
-        let foreseen = |wanted: &Wanted| predict(wanted, None, &ports_only);
-        assert_eq!(foreseen(&wanted("NodePort", true, &[None, Some(30000)])), Prediction::default());
+        let everything =
+            Taken { ips: usable_addresses(CIDRS[0]).collect(), ports: all_ports().skip(2).collect() };
+        let prediction_for = |wanted: &DesiredSpec| predict(wanted, None, &everything);
         assert_eq!(
-            foreseen(&wanted("LoadBalancer", true, &[None, Some(30000)])),
+            prediction_for(&wanted("ClusterIP", false, &[None])),
+            Prediction { taken: false, full: true }
+        );
+        assert_eq!(prediction_for(&wanted("None", false, &[None])), Prediction::default());
+        let ports_only = Taken { ips: BTreeSet::new(), ..everything };
+        let prediction_for = |wanted: &DesiredSpec| predict(wanted, None, &ports_only);
+        assert_eq!(prediction_for(&wanted("NodePort", true, &[None, Some(30000)])), Prediction::default());
+        assert_eq!(
+            prediction_for(&wanted("LoadBalancer", true, &[None, Some(30000)])),
             Prediction { taken: false, full: true }
         );
         assert_eq!(
-            foreseen(&wanted("NodePort", true, &[Some(30002)])),
+            prediction_for(&wanted("NodePort", true, &[Some(30002)])),
             Prediction { taken: true, full: false }
         );
         assert_eq!(
-            foreseen(&wanted("NodePort", true, &[Some(30000), Some(30000)])),
+            prediction_for(&wanted("NodePort", true, &[Some(30000), Some(30000)])),
             Prediction { taken: true, full: false }
         );
     }
@@ -457,7 +469,7 @@ mod tests {
     fn an_update_keeps_its_cluster_ip_and_node_ports() {
         let old = json!({"spec": {"clusterIPs": ["10.20.0.40"], "healthCheckNodePort": 30001,
             "ports": [{"name": "p0", "nodePort": 30000}]}});
-        let full = Taken { ips: usable(CIDRS[0]).collect(), ports: all_ports().skip(2).collect() };
+        let full = Taken { ips: usable_addresses(CIDRS[0]).collect(), ports: all_ports().skip(2).collect() };
         assert_eq!(predict(&wanted("LoadBalancer", true, &[None]), Some(&old), &full), Prediction::default());
         assert!(predict(&wanted("LoadBalancer", true, &[None, None]), Some(&old), &full).full);
     }
@@ -465,11 +477,12 @@ mod tests {
     #[test]
     fn a_lower_band_address_is_rejected_while_the_upper_band_has_room() {
         let response = |ip: &str| json!({"spec": {"clusterIPs": [ip]}});
-        let check =
-            |ip, taken: &Taken| check_values(&response(ip), &wanted("ClusterIP", false, &[]), None, taken);
+        let check = |ip, taken: &Taken| {
+            check_allocations(&response(ip), &wanted("ClusterIP", false, &[]), None, taken)
+        };
         assert_eq!(check("10.20.0.62", &Taken::default()), Ok(()));
         assert!(check("10.20.0.34", &Taken::default()).is_err());
-        let upper = usable(CIDRS[0]).skip(16).collect();
+        let upper = usable_addresses(CIDRS[0]).skip(16).collect();
         assert_eq!(check("10.20.0.34", &Taken { ips: upper, ports: BTreeSet::new() }), Ok(()));
     }
 }

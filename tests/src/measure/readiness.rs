@@ -142,7 +142,7 @@ async fn read(mut body: hyper::body::Incoming, view: Arc<Mutex<View>>, changed: 
         let mut begin = 0;
         while let Some(length) = pending[begin..].iter().position(|byte| *byte == b'\n') {
             if let Ok(event) = serde_json::from_slice(&pending[begin..begin + length]) {
-                view.lock().take(event, now);
+                view.lock().apply_event(event, now);
             }
             begin += length + 1;
         }
@@ -152,7 +152,7 @@ async fn read(mut body: hyper::body::Incoming, view: Arc<Mutex<View>>, changed: 
 }
 
 impl View {
-    fn take(&mut self, event: Event, now: Instant) {
+    fn apply_event(&mut self, event: Event, now: Instant) {
         let slice = event.object;
         let key = format!("{}/{}", slice.metadata.namespace, slice.metadata.name);
         self.events += 1;

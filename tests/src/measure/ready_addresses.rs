@@ -46,10 +46,10 @@ impl Published {
 
     /// Waits until exactly `objects` objects list the address as ready, and returns the time at which that was observed.
     pub async fn until_ready_in(&self, address: &str, objects: usize) -> Result<Instant, WatchClosed> {
-        let lists = |ready: &&Vec<Value>| ready.iter().any(|listed| listed == address);
+        let has_address = |ready: &&Vec<Value>| ready.iter().any(|listed| listed == address);
         let mut receiver = self.0.clone();
         receiver
-            .wait_for(|all| all.values().filter(lists).count() == objects)
+            .wait_for(|all| all.values().filter(has_address).count() == objects)
             .await
             .map_err(|_| WatchClosed)?;
         Ok(Instant::now())
@@ -71,11 +71,12 @@ async fn read(mut body: Incoming, sender: &watch::Sender<Ready>) {
 }
 
 fn ready_addresses(object: &Value) -> Vec<Value> {
-    let in_slice = each(&object["endpoints"]).filter(|endpoint| endpoint["conditions"]["ready"] == true);
-    let in_subsets = each(&object["subsets"]).flat_map(|subset| each(&subset["addresses"]));
+    let in_slice =
+        array_items(&object["endpoints"]).filter(|endpoint| endpoint["conditions"]["ready"] == true);
+    let in_subsets = array_items(&object["subsets"]).flat_map(|subset| array_items(&subset["addresses"]));
     in_slice.map(|one| &one["addresses"][0]).chain(in_subsets.map(|one| &one["ip"])).cloned().collect()
 }
 
-fn each(list: &Value) -> impl Iterator<Item = &Value> {
+fn array_items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }

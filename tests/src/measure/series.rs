@@ -20,8 +20,8 @@ impl Family {
         let close = |(one, other): (&f64, &f64)| (one - other).abs() <= one.abs() * 1e-9;
         let buckets =
             self.buckets.len() == other.buckets.len() && self.buckets.iter().zip(&other.buckets).all(close);
-        let silent = self.labels.is_empty() && self.buckets.is_empty();
-        self.kind == other.kind && (silent || (self.labels == other.labels && buckets))
+        let has_no_samples = self.labels.is_empty() && self.buckets.is_empty();
+        self.kind == other.kind && (has_no_samples || (self.labels == other.labels && buckets))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{fs, io, time::Duration};
 
 /// Clock ticks per second in `/proc/PID/stat`; the kernel reports 100 on every architecture.
-const TICKS: u64 = 100;
+const TICKS_PER_SECOND: u64 = 100;
 
 /// CPU time a process has used, in user and kernel mode.
 pub fn cpu(pid: u32) -> io::Result<Duration> {
@@ -22,7 +22,7 @@ fn cpu_of(stat: &str) -> Option<Duration> {
     // The second field is a name in parentheses, and may contain spaces.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks: u64 = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
-    Some(Duration::from_millis(ticks * 1000 / TICKS))
+    Some(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND))
 }
 
 /// Memory of a process in bytes.
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_files_are_read() {
+    fn cpu_time_and_memory_are_parsed_from_proc_files() {
         let stat = "77 (a b) c) S 1 77 77 0 -1 4194560 2593 0 1 0 12 30 0 0 20 0 9 0 100 1 2";
         assert_eq!(cpu_of(stat), Some(Duration::from_millis(420)));
         let status = "Name:\tx\nVmHWM:\t    2048 kB\nVmRSS:\t    1024 kB\n";

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// How long a watcher waits for the next event before it counts the remaining events as lost.
-const PATIENCE: Duration = Duration::from_secs(5);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the watchers saw.
 #[derive(Debug, Clone)]
@@ -49,7 +49,7 @@ pub async fn watch_while_creating(
         let response = client.open(request("GET", &path, Bytes::new())?).await?;
         watching.spawn(read(response.into_body(), requests.len(), start));
     }
-    let elapsed = paced(target, requests, per_second, start, &responded_at).await?;
+    let elapsed = send_at_fixed_rate(target, requests, per_second, start, &responded_at).await?;
     let (mut delays, mut lost) = (Vec::new(), 0);
     while let Some(arrivals) = watching.join_next().await {
         let arrivals = arrivals?;
@@ -66,7 +66,7 @@ pub async fn watch_while_creating(
 }
 
 /// Sends requests at a fixed rate over eight connections, and records the time of each response.
-async fn paced(
+async fn send_at_fixed_rate(
     target: &Target,
     requests: Vec<LoadRequest>,
     per_second: u32,
@@ -105,7 +105,7 @@ async fn read(mut body: hyper::body::Incoming, wanted: usize, start: Instant) ->
     let mut arrivals = HashMap::with_capacity(wanted);
     let mut pending: Vec<u8> = Vec::new();
     while arrivals.len() < wanted {
-        let Ok(Some(Ok(frame))) = timeout(PATIENCE, body.frame()).await else { break };
+        let Ok(Some(Ok(frame))) = timeout(EVENT_TIMEOUT, body.frame()).await else { break };
         let now = start.elapsed();
         pending.extend_from_slice(frame.data_ref().map_or(&[][..], Bytes::as_ref));
         let mut begin = 0;

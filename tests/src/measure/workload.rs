@@ -32,9 +32,9 @@ pub const WORKLOADS: [Workload; 5] = [
     Workload { name: "limit", services: 10_000, pods: 15, namespaces: 100 },
 ];
 
-/// The number of nodes in a workload with fewer than [`MANY`] pods, followed by the number of nodes in any larger workload.
+/// The number of nodes in a workload with fewer than [`LARGE_WORKLOAD_PODS`] pods, followed by the number of nodes in any larger workload.
 const NODES: [usize; 2] = [100, 5000];
-const MANY: usize = 100_000;
+const LARGE_WORKLOAD_PODS: usize = 100_000;
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
 impl Workload {
@@ -44,7 +44,7 @@ impl Workload {
     }
 
     fn nodes(&self) -> usize {
-        NODES[usize::from(self.all_pods() >= MANY)]
+        NODES[usize::from(self.all_pods() >= LARGE_WORKLOAD_PODS)]
     }
 
     fn namespace(&self, service: usize) -> String {
@@ -84,7 +84,7 @@ impl Workload {
     /// Returns the request that creates a pod, without a status.
     pub fn creation(&self, pod: usize) -> LoadRequest {
         let path = format!("/api/v1/namespaces/{}/pods", self.namespace_of(pod));
-        post(&path, &body(pod, pod % self.services, pod % self.nodes()))
+        post(&path, &pod_manifest(pod, pod % self.services, pod % self.nodes()))
     }
 
     /// Returns the request that deletes a pod immediately.
@@ -139,7 +139,7 @@ pub const fn roll_out_pod(number: usize) -> usize {
 
 /// Returns the request that creates a pod of a rollout, without a status.
 pub fn roll_out_creation(pod: usize) -> LoadRequest {
-    post("/api/v1/namespaces/crowd-0/pods", &body(pod, ROLL_OUT, pod % NODES[0]))
+    post("/api/v1/namespaces/crowd-0/pods", &pod_manifest(pod, ROLL_OUT, pod % NODES[0]))
 }
 
 /// A status update that makes a rollout's pod running, with its IP address and the given readiness.
@@ -179,7 +179,7 @@ fn address(pod: usize) -> String {
     format!("10.{}.{}.{}", 128 + pod / 62_500, pod / 250 % 250, pod % 250 + 1)
 }
 
-fn body(pod: usize, service: usize, node: usize) -> Value {
+fn pod_manifest(pod: usize, service: usize, node: usize) -> Value {
     let app = format!("app-{service}");
     let container = |name: &str, port: u16| {
         let variable =
@@ -208,7 +208,7 @@ fn body(pod: usize, service: usize, node: usize) -> Value {
 }
 
 fn status(pod: usize, ready: bool) -> Value {
-    let word = if ready { "True" } else { "False" };
+    let ready_status = if ready { "True" } else { "False" };
     let condition = |kind: &str, status: &str| {
         json!({"type": kind, "status": status, "lastProbeTime": null,
             "lastTransitionTime": "2026-11-01T00:00:00Z"})
@@ -224,7 +224,7 @@ fn status(pod: usize, ready: bool) -> Value {
         "phase": "Running", "hostIP": "192.0.2.1", "podIP": address(pod), "podIPs": [{"ip": address(pod)}],
         "startTime": "2026-11-01T00:00:00Z", "qosClass": "Burstable",
         "conditions": [condition("Initialized", "True"), condition("PodScheduled", "True"),
-            condition("ContainersReady", word), condition("Ready", word)],
+            condition("ContainersReady", ready_status), condition("Ready", ready_status)],
         "containerStatuses": [container("main")]
     })
 }

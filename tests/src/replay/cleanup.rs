@@ -21,7 +21,7 @@ const COLLECTIONS: [&str; 8] = [
 ];
 /// The name of the server's own Service, and of its slice and its ServiceCIDR.
 const SERVER_OBJECT_NAME: &str = "kubernetes";
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(50);
 
 /// A failure to delete the objects.
@@ -45,21 +45,23 @@ pub enum CleanError {
 
 /// Deletes all objects that cases create, regardless of finalizers and grace periods.
 pub async fn clean(client: &Client) -> Result<(), CleanError> {
-    let address = own_address(client).await?;
-    let own = [SERVER_OBJECT_NAME, &address];
+    let address = kubernetes_service_ip(client).await?;
+    let server_objects = [SERVER_OBJECT_NAME, &address];
     for list in COLLECTIONS {
         let start = Instant::now();
         loop {
             let (_, seen) = client.get(list).await?;
             let items = seen["items"].as_array().cloned().unwrap_or_default();
             let names = items.iter().filter_map(|item| item["metadata"]["name"].as_str());
-            let left: Vec<String> =
-                names.filter(|name| !own.contains(name)).map(|name| format!("{list}/{name}")).collect();
-            let Some(first) = left.first() else { break };
-            if start.elapsed() > PATIENCE {
+            let remaining: Vec<String> = names
+                .filter(|name| !server_objects.contains(name))
+                .map(|name| format!("{list}/{name}"))
+                .collect();
+            let Some(first) = remaining.first() else { break };
+            if start.elapsed() > TIMEOUT {
                 return Err(CleanError::NotDeleted { path: first.clone(), seen });
             }
-            for path in &left {
+            for path in &remaining {
                 // There is no kubelet to terminate pods, and the controllers that own the finalizers have stopped.
                 client.call("PATCH", path, &json!({"metadata": {"finalizers": null}})).await?;
                 client.call("DELETE", path, &json!({"gracePeriodSeconds": 0})).await?;
@@ -71,9 +73,9 @@ pub async fn clean(client: &Client) -> Result<(), CleanError> {
 }
 
 /// The cluster IP of the server's own Service. The server may report that it is ready before it has created that Service.
-async fn own_address(client: &Client) -> Result<String, CleanError> {
+async fn kubernetes_service_ip(client: &Client) -> Result<String, CleanError> {
     let start = Instant::now();
-    while start.elapsed() < PATIENCE {
+    while start.elapsed() < TIMEOUT {
         let (_, service) = client.get("/api/v1/namespaces/default/services/kubernetes").await?;
         if let Some(address) = service["spec"]["clusterIP"].as_str() {
             return Ok(address.to_owned());

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_difference_is_three_lines() {
+    fn render_prints_three_lines_for_each_mismatch() {
         let mismatch =
             Mismatch { path: "spec.type".into(), expected: Some(json!("A")), got: None, note: "hm".into() };
         assert_eq!(render(&[mismatch]), "    spec.type   (hm)\n      - \"A\"\n      + (absent)\n");

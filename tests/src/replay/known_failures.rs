@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_read() {
+    fn parse_returns_the_reason_of_each_case() {
         let known =
             parse("# why\n\na: better: docs/differences.md#a: b\nb: wording: Go's decoder\nc: better: x\n")
                 .unwrap();

@@ -181,7 +181,7 @@ fn assign<E: Summarize, G: Summarize>(
         *matcher = found;
         return;
     }
-    closest(matcher, expected, got, compare);
+    report_closest_assignment(matcher, expected, got, compare);
 }
 
 fn search<E, G>(
@@ -216,27 +216,27 @@ fn search<E, G>(
 }
 
 /// Pairs each expected item with the actual item that differs least, to report useful differences.
-fn closest<E: Summarize, G: Summarize>(
+fn report_closest_assignment<E: Summarize, G: Summarize>(
     matcher: &mut Matcher,
     expected: &[E],
     got: &[G],
     compare: Compare<'_, E, G>,
 ) {
-    let mut left: Vec<usize> = (0..got.len()).collect();
+    let mut unassigned: Vec<usize> = (0..got.len()).collect();
     for (index, wanted) in expected.iter().enumerate() {
-        let trials = left.iter().enumerate().map(|(place, candidate)| {
+        let trials = unassigned.iter().enumerate().map(|(place, candidate)| {
             let mut trial = matcher.clone();
             compare(&mut trial, index, wanted, &got[*candidate]);
             (place, trial)
         });
         if let Some((place, trial)) = trials.min_by_key(|(_, trial)| trial.differences()) {
-            left.remove(place);
+            unassigned.remove(place);
             *matcher = trial;
         } else {
             matcher.differs(&format!("[{index}]"), Some(wanted.summary()), None, "missing");
         }
     }
-    for candidate in left {
+    for candidate in unassigned {
         matcher.differs("[]", None, Some(got[candidate].summary()), "one too many");
     }
     matcher.resolve();
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_needs_backtracking() {
+    fn matching_backtracks_when_the_first_candidate_is_needed_later() {
         // The first expected object matches either listed object. Its first candidate is the only match for the second expected object, so
         // the search must undo that choice and its binding.
         let expected = [json!({"a": "$any#x"}), json!({"a": "1"})];
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn bindings_of_earlier_steps_choose_among_equal_objects() {
+    fn matching_respects_the_bindings_of_earlier_steps() {
         let expected = [json!({"name": "$name:w-#s1", "v": "$any"}), json!({"name": "$name:w-#s2", "v": 2})];
         let got = [json!({"name": "w-bbbbb", "v": 1}), json!({"name": "w-ccccc", "v": 2})];
         let mut bound = Bindings::default();

@@ -195,13 +195,13 @@ mod tests {
     #[case(json!({"a": "$rvs"}), json!({"a": "1"}), "a")]
     #[case(json!({"a": "$any"}), json!({}), "a")]
     #[case(json!({"a": "${gone}"}), json!({"a": "1"}), "a")]
-    fn a_difference_has_its_path(#[case] expected: Value, #[case] got: Value, #[case] path: &str) {
+    fn a_mismatch_reports_its_json_path(#[case] expected: Value, #[case] got: Value, #[case] path: &str) {
         let (_, mismatches) = compare(&expected, &got);
         assert_eq!(mismatches.first().unwrap().path, path, "{mismatches:?}");
     }
 
     #[test]
-    fn the_same_name_takes_the_same_value() {
+    fn placeholders_that_bind_the_same_name_must_match_equal_values() {
         let expected = json!(["$port#p", "$port#p"]);
         assert!(compare(&expected, &json!([30001, 30001])).1.is_empty());
         let (bindings, mismatches) = compare(&expected, &json!([30001, 30002]));

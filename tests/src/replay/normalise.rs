@@ -53,8 +53,8 @@ pub fn object(value: &mut Value) {
         metadata.remove("generation");
     }
     match map.get("kind").and_then(Value::as_str) {
-        Some("EndpointSlice") => slice(map),
-        Some("Endpoints") => subsets(map),
+        Some("EndpointSlice") => normalise_slice(map),
+        Some("Endpoints") => sort_subsets(map),
         Some("Service") => {
             if let Some(Value::Array(ports)) = map.get_mut("spec").and_then(|spec| spec.get_mut("ports")) {
                 ports.sort_by(|a, b| compare_by(a, b, PORT_ORDER));
@@ -69,7 +69,7 @@ const ENDPOINT_ORDER: &[&str] =
     &["/addresses", "/targetRef/name", "/hostname", "/nodeName", "/zone", "/conditions"];
 const ADDRESS_ORDER: &[&str] = &["/ip", "/targetRef/name", "/hostname", "/nodeName"];
 
-fn slice(map: &mut Map<String, Value>) {
+fn normalise_slice(map: &mut Map<String, Value>) {
     for (field, order) in [("ports", PORT_ORDER), ("endpoints", ENDPOINT_ORDER)] {
         let value = map.entry(field).or_insert(Value::Null);
         if value.is_null() {
@@ -81,7 +81,7 @@ fn slice(map: &mut Map<String, Value>) {
     }
 }
 
-fn subsets(map: &mut Map<String, Value>) {
+fn sort_subsets(map: &mut Map<String, Value>) {
     let Some(Value::Array(subsets)) = map.get_mut("subsets") else { return };
     for subset in subsets.iter_mut() {
         for (field, order) in
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_becomes_sorted_objects_without_kubernetes() {
+    fn listed_sorts_inner_lists_and_omits_the_api_servers_own_objects() {
         let list = json!({"kind": "EndpointSliceList", "apiVersion": "discovery.k8s.io/v1", "metadata": {}, "items": [
             {"metadata": {"name": "kubernetes"}, "endpoints": [], "ports": []},
             {"metadata": {"name": "web-1", "generation": 3}, "endpoints": null, "ports": [

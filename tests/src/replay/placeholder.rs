@@ -142,12 +142,13 @@ impl Kind {
             Self::Uid => text.is_some_and(is_uuid),
             Self::ResourceVersion => text.is_some_and(is_resource_version),
             Self::Time => text.is_some_and(is_time),
-            Self::Ip(cidr, band) => {
-                text.and_then(|text| address_band(text, *cidr)).is_some_and(|of| within(of, *band))
-            }
-            Self::Port(band) => {
-                value.as_u64().and_then(|port| ports.band_of(port)).is_some_and(|of| within(of, *band))
-            }
+            Self::Ip(cidr, band) => text
+                .and_then(|text| address_band(text, *cidr))
+                .is_some_and(|actual| band_matches(actual, *band)),
+            Self::Port(band) => value
+                .as_u64()
+                .and_then(|port| ports.band_of(port))
+                .is_some_and(|actual| band_matches(actual, *band)),
             Self::Name(prefix) => {
                 text.and_then(|text| text.strip_prefix(prefix.as_str())).is_some_and(is_name_suffix)
             }
@@ -156,8 +157,8 @@ impl Kind {
     }
 }
 
-fn within(of: Band, wanted: Band) -> bool {
-    wanted == Band::Either || of == wanted
+fn band_matches(actual: Band, wanted: Band) -> bool {
+    wanted == Band::Either || actual == wanted
 }
 
 /// Returns the band of an IP address, or `None` if it is not in canonical form or is not a usable address of the CIDR.
@@ -296,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_bindings_and_unknown_placeholders() {
+    fn parse_extracts_the_binding_name_and_rejects_unknown_placeholders() {
         let parsed = Placeholder::parse("$name:web-#s1").unwrap().unwrap();
         assert_eq!(parsed, Placeholder { kind: Kind::Name("web-".into()), binds: Some("s1".into()) });
         assert_eq!(Placeholder::parse("${s1}"), Ok(None));

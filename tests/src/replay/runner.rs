@@ -30,10 +30,10 @@ use crate::{
 
 const USER_AGENT: &str = "conformance";
 /// How long a step with `retry` may take.
-const RETRY_FOR: Duration = Duration::from_secs(10);
-const RETRY_EVERY: Duration = Duration::from_millis(100);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the next event of a watch may take.
-const EVENT_WITHIN: Duration = Duration::from_secs(15);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A step whose response is not as expected.
 #[derive(Debug, Clone)]
@@ -89,16 +89,16 @@ pub async fn run(case: &Case, options: &Options) -> Report {
     let started = Instant::now();
     let failures = match &options.servers {
         Servers::Fresh(launcher) => match launcher.server(case).await {
-            Ok(server) => on_fresh(case, server, options).await,
+            Ok(server) => run_on_fresh_server(case, server, options).await,
             Err(error) => vec![setup_failure("starting the server", &error)],
         },
-        Servers::Running(target) => on_target(case, target.clone(), options).await,
+        Servers::Running(target) => run_on_target(case, target.clone(), options).await,
     };
     Report { name: case.name.clone(), failures, elapsed: started.elapsed() }
 }
 
-async fn on_fresh(case: &Case, server: Server, options: &Options) -> Vec<Failure> {
-    let mut failures = on_target(case, server.target.clone(), options).await;
+async fn run_on_fresh_server(case: &Case, server: Server, options: &Options) -> Vec<Failure> {
+    let mut failures = run_on_target(case, server.target.clone(), options).await;
     if let Err(error) = server.stop().await {
         failures.push(setup_failure("stopping the server", &error));
     }
@@ -110,7 +110,7 @@ fn setup_failure(what: &str, error: &dyn std::error::Error) -> Failure {
     Failure { step: 0, what: what.to_owned(), difference: format!("    {error}\n") }
 }
 
-async fn on_target(case: &Case, target: Target, options: &Options) -> Vec<Failure> {
+async fn run_on_target(case: &Case, target: Target, options: &Options) -> Vec<Failure> {
     match Replay::prepare(case, target, options).await {
         Ok((mut replay, _dir)) => {
             let mut failures = replay.steps(case, options.keep_going).await;
@@ -174,26 +174,28 @@ impl Replay {
 
     async fn step(&mut self, step: &Step) -> (String, Vec<Mismatch>) {
         match step {
-            Step::Controllers(step) => ("controllers".to_owned(), self.control(step.controllers).await),
+            Step::Controllers(step) => {
+                ("controllers".to_owned(), self.stop_or_start_controllers(step.controllers).await)
+            }
             Step::Settle(step) => (describe_settle(step), self.settle(step).await),
             Step::Request(step) => (format!("{} {}", step.method, step.path), self.requests(step).await),
         }
     }
 
-    async fn control(&mut self, what: StopOrStart) -> Vec<Mismatch> {
+    async fn stop_or_start_controllers(&mut self, what: StopOrStart) -> Vec<Mismatch> {
         let Some(controllers) = &mut self.controllers else {
-            return vec![problem("the case has no controllers")];
+            return vec![mismatch_with_note("the case has no controllers")];
         };
         let done = match what {
             StopOrStart::Stop => controllers.stop().await,
             StopOrStart::Start => controllers.start().await,
         };
-        done.err().iter().map(problem).collect()
+        done.err().iter().map(mismatch_with_note).collect()
     }
 
     async fn settle(&mut self, step: &SettleStep) -> Vec<Mismatch> {
         if let Some(Err(error)) = self.controllers.as_mut().map(Controllers::check) {
-            return vec![problem(&error)];
+            return vec![mismatch_with_note(&error)];
         }
         let settled = settle(step, &self.client, self.proxy.as_ref(), &mut self.bindings, self.ports);
         settled.await.err().unwrap_or_default()
@@ -225,12 +227,12 @@ impl Replay {
     }
 
     /// Sends one request, repeats it if the step specifies `retry`, and compares the last response.
-    async fn request(&mut self, step: &RequestStep, filled_from: Bindings) -> Vec<Mismatch> {
-        let deadline = Instant::now() + RETRY_FOR;
+    async fn request(&mut self, step: &RequestStep, request_bindings: Bindings) -> Vec<Mismatch> {
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let response = match self.exchange(step, &filled_from).await {
+            let response = match self.exchange(step, &request_bindings).await {
                 Ok(response) => response,
-                Err(error) => return vec![problem(&error)],
+                Err(error) => return vec![mismatch_with_note(&error)],
             };
             let (bindings, mismatches) = self.compare(&step.expect, &response);
             let again =
@@ -239,28 +241,34 @@ impl Replay {
                 self.bindings = bindings;
                 return [mismatches, self.bind(step, &response)].concat();
             }
-            sleep(RETRY_EVERY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    fn bind(&mut self, step: &RequestStep, response: &Got) -> Vec<Mismatch> {
+    fn bind(&mut self, step: &RequestStep, response: &ActualResponse) -> Vec<Mismatch> {
         let mut missing = Vec::new();
         for (name, path) in &step.bind {
             match field(&response.body, path) {
                 Some(value) => self.bindings.set(name, value.clone()),
                 None => {
-                    missing.push(problem(&format!("{path}, to be bound to {name}, is not in the response")));
+                    missing.push(mismatch_with_note(&format!(
+                        "{path}, to be bound to {name}, is not in the response"
+                    )));
                 }
             }
         }
         missing
     }
 
-    async fn exchange(&self, step: &RequestStep, bindings: &Bindings) -> Result<Got, ExchangeError> {
+    async fn exchange(
+        &self,
+        step: &RequestStep,
+        bindings: &Bindings,
+    ) -> Result<ActualResponse, ExchangeError> {
         let request = build(step, bindings)?;
         let Some(events) = step.watch else {
             let reply = self.client.send(request).await?;
-            return Ok(Got {
+            return Ok(ActualResponse {
                 code: reply.code,
                 warnings: reply.warnings(),
                 body: normalised(reply.json()),
@@ -270,7 +278,7 @@ impl Replay {
         let response = self.client.open(request).await?;
         if step.expect.events.is_none() || !response.status().is_success() {
             let reply = client::collect(response).await?;
-            return Ok(Got {
+            return Ok(ActualResponse {
                 code: reply.code,
                 warnings: reply.warnings(),
                 body: normalised(reply.json()),
@@ -279,10 +287,10 @@ impl Replay {
         }
         let (code, warnings) = (response.status().as_u16(), client::warnings(response.headers()));
         let events = read_events(response.into_body(), events).await?;
-        Ok(Got { code, warnings, body: Value::Null, events: Some(events) })
+        Ok(ActualResponse { code, warnings, body: Value::Null, events: Some(events) })
     }
 
-    fn compare(&self, expect: &Expect, got: &Got) -> (Bindings, Vec<Mismatch>) {
+    fn compare(&self, expect: &Expect, got: &ActualResponse) -> (Bindings, Vec<Mismatch>) {
         let mut matcher = Matcher::new(self.bindings.clone(), self.ports);
         if expect.code != got.code {
             let note = if got.body.is_null() { String::new() } else { got.body.to_string() };
@@ -305,19 +313,19 @@ impl Replay {
         if mismatches.is_empty()
             && let Err(same) = distinct(&expect.distinct, &bindings)
         {
-            mismatches.push(problem(&same));
+            mismatches.push(mismatch_with_note(&same));
         }
         (bindings, mismatches)
     }
 }
 
 /// Whether retrying can stop: for a GET when the whole response matches, and for other methods when the status code matches.
-fn can_stop_retrying(step: &RequestStep, got: &Got, mismatches: &[Mismatch]) -> bool {
+fn can_stop_retrying(step: &RequestStep, got: &ActualResponse, mismatches: &[Mismatch]) -> bool {
     if step.method == "GET" { mismatches.is_empty() } else { step.expect.code == got.code }
 }
 
 /// A normalised response.
-struct Got {
+struct ActualResponse {
     code: u16,
     warnings: Vec<String>,
     body: Value,
@@ -375,7 +383,7 @@ async fn read_events(mut body: hyper::body::Incoming, wanted: usize) -> Result<V
     let mut pending: Vec<u8> = Vec::new();
     while events.len() < wanted {
         let stopped = |then: String| ExchangeError::Watch { got: events.len(), wanted, then };
-        let frame = match timeout(EVENT_WITHIN, body.frame()).await {
+        let frame = match timeout(EVENT_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) => frame,
             Ok(Some(Err(error))) => return Err(stopped(error.to_string())),
             Ok(None) => return Err(stopped("ended".to_owned())),
@@ -402,7 +410,7 @@ fn normalised(mut value: Value) -> Value {
     value
 }
 
-fn problem(text: &(impl ToString + ?Sized)) -> Mismatch {
+fn mismatch_with_note(text: &(impl ToString + ?Sized)) -> Mismatch {
     Mismatch { path: String::new(), expected: None, got: None, note: text.to_string() }
 }
 

@@ -30,7 +30,7 @@ pub async fn settle(
     ports: PortRange,
 ) -> Result<(), Vec<Mismatch>> {
     let started = Instant::now();
-    let mut mismatches = quiet(step, proxy, started).await;
+    let mut mismatches = wait_until_quiet(step, proxy, started).await;
     let deadline = started + Duration::from_secs_f64(step.within.unwrap_or_default());
     let mut has_waited = false;
     loop {
@@ -45,16 +45,16 @@ pub async fn settle(
     }
     // A list can show a write before the proxy has seen the response to that write and counted it.
     if has_waited {
-        mismatches.extend(quiet(step, proxy, Instant::now()).await);
+        mismatches.extend(wait_until_quiet(step, proxy, Instant::now()).await);
     }
     if let Some(proxy) = proxy {
-        mismatches.extend(too_many(step.writes.as_ref(), &proxy.take()));
+        mismatches.extend(excess_writes(step.writes.as_ref(), &proxy.take()));
     }
     if mismatches.is_empty() { Ok(()) } else { Err(mismatches) }
 }
 
 /// Waits until the controllers have written nothing for the step's `quiet` period.
-async fn quiet(step: &SettleStep, proxy: Option<&Proxy>, started: Instant) -> Vec<Mismatch> {
+async fn wait_until_quiet(step: &SettleStep, proxy: Option<&Proxy>, started: Instant) -> Vec<Mismatch> {
     let quiet = Duration::from_secs_f64(step.quiet);
     loop {
         let since = proxy.map_or(started, |proxy| proxy.last_write().max(started));
@@ -118,15 +118,15 @@ async fn list(client: &Client, path: &str, bindings: &Bindings) -> Result<Vec<Va
 }
 
 /// Returns a mismatch for each resource and verb with more writes than expected.
-fn too_many(expected: Option<&Writes>, got: &Writes) -> Vec<Mismatch> {
+fn excess_writes(expected: Option<&Writes>, got: &Writes) -> Vec<Mismatch> {
     let Some(expected) = expected else { return Vec::new() };
     let mut found = Vec::new();
     for (resource, verbs) in got {
         for (verb, count) in verbs {
-            let most = expected.get(resource).and_then(|verbs| verbs.get(verb)).copied().unwrap_or_default();
-            if *count > most {
+            let limit = expected.get(resource).and_then(|verbs| verbs.get(verb)).copied().unwrap_or_default();
+            if *count > limit {
                 let path = format!("writes.{resource}.{verb}");
-                found.push(mismatch(&path, Some(most.into()), Some((*count).into()), "too many writes"));
+                found.push(mismatch(&path, Some(limit.into()), Some((*count).into()), "too many writes"));
             }
         }
     }
@@ -148,16 +148,16 @@ mod tests {
     }
 
     #[test]
-    fn fewer_writes_pass_and_more_do_not() {
+    fn only_writes_above_the_expected_count_are_mismatches() {
         let expected = writes(json!({"endpointslices": {"create": 2, "update": 1}}));
-        assert_eq!(too_many(Some(&expected), &writes(json!({"endpointslices": {"create": 1}}))), []);
-        assert_eq!(too_many(Some(&expected), &expected), []);
+        assert_eq!(excess_writes(Some(&expected), &writes(json!({"endpointslices": {"create": 1}}))), []);
+        assert_eq!(excess_writes(Some(&expected), &expected), []);
         for more in [
             json!({"endpointslices": {"create": 3}}),
             json!({"endpointslices": {"delete": 1}}),
             json!({"endpoints": {"create": 1}}),
         ] {
-            assert_eq!(too_many(Some(&expected), &writes(more)).len(), 1);
+            assert_eq!(excess_writes(Some(&expected), &writes(more)).len(), 1);
         }
     }
 }

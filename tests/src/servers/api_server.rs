@@ -36,7 +36,7 @@ pub const ASSETS: &str = "KUBEBUILDER_ASSETS";
 const NAMESPACE_PLACEHOLDER: &str = "{namespace}";
 const RANGE: &str = "10.96.0.0/16";
 const NODE_PORTS: &str = "30000-32767";
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 const POLL: Duration = Duration::from_millis(20);
 const CRDS: [&str; 3] = [
     include_str!("../../../manifests/crds/nodeportranges.yaml"),
@@ -44,9 +44,9 @@ const CRDS: [&str; 3] = [
     include_str!("../../../manifests/crds/servicepools.yaml"),
 ];
 /// A cluster is shared, so only one test may use it at a time.
-static TURN: Semaphore = Semaphore::const_new(1);
+static CLUSTER_LOCK: Semaphore = Semaphore::const_new(1);
 /// Limits how many kube-apiservers run at a time.
-static SLOTS: Semaphore = Semaphore::const_new(3);
+static SERVER_PERMITS: Semaphore = Semaphore::const_new(3);
 
 /// The kind of server to run against.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,7 +140,7 @@ pub struct ApiServer {
     created: Mutex<Vec<String>>,
     backend: Backend,
     /// This is the last field, so the permit is released after everything else is dropped.
-    _turn: Option<SemaphorePermit<'static>>,
+    _permit: Option<SemaphorePermit<'static>>,
 }
 
 /// Returns the Service CIDR and the node port range of the servers that this module starts.
@@ -154,22 +154,32 @@ impl ApiServer {
     pub async fn start(binary: &str) -> Result<Self, ServerError> {
         let choice = Choice::from_environment();
         println!("this test runs against {choice}");
-        let (turn, real) = match &choice {
-            Choice::Lab => return Self::started(Self::lab(binary, &["--controllers", "none"]).await?).await,
+        let (permit, real) = match &choice {
+            Choice::Lab => {
+                return Self::with_namespace_and_crds(Self::lab(binary, &["--controllers", "none"]).await?)
+                    .await;
+            }
             // The semaphores are never closed.
-            Choice::Cluster(file) => (TURN.acquire().await.ok(), RealServer::reach(file).await?),
-            Choice::Assets(dir) => (SLOTS.acquire().await.ok(), RealServer::start(dir, &ranges()).await?),
+            Choice::Cluster(file) => (CLUSTER_LOCK.acquire().await.ok(), RealServer::reach(file).await?),
+            Choice::Assets(dir) => {
+                (SERVER_PERMITS.acquire().await.ok(), RealServer::start(dir, &ranges()).await?)
+            }
         };
         let target = real.target.clone();
-        Self::started(Self { _turn: turn, ..Self::new(choice, target, Backend::Real(Box::new(real))) }).await
+        Self::with_namespace_and_crds(Self {
+            _permit: permit,
+            ..Self::new(choice, target, Backend::Real(Box::new(real)))
+        })
+        .await
     }
 
     /// Starts the kube-apiserver in the directory `assets`, with these ranges.
     pub async fn real(assets: PathBuf, options: &ServerOptions) -> Result<Self, ServerError> {
-        let (turn, real) = (SLOTS.acquire().await.ok(), RealServer::start(&assets, options).await?);
+        let (permit, real) =
+            (SERVER_PERMITS.acquire().await.ok(), RealServer::start(&assets, options).await?);
         let target = real.target.clone();
-        Self::started(Self {
-            _turn: turn,
+        Self::with_namespace_and_crds(Self {
+            _permit: permit,
             ..Self::new(Choice::Assets(assets), target, Backend::Real(Box::new(real)))
         })
         .await
@@ -184,11 +194,11 @@ impl ApiServer {
     fn new(choice: Choice, target: Target, backend: Backend) -> Self {
         let client = Client::new(target.clone());
         let (namespace, created) = ("default".to_owned(), Mutex::default());
-        Self { client, target, namespace, choice, created, backend, _turn: None }
+        Self { client, target, namespace, choice, created, backend, _permit: None }
     }
 
     /// Creates what every test expects on a started server: its namespace and our CRDs.
-    async fn started(mut self) -> Result<Self, ServerError> {
+    async fn with_namespace_and_crds(mut self) -> Result<Self, ServerError> {
         self.namespace = format!("scm-test-{:08x}", rand::rng().random::<u32>());
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace}});
         self.send("POST", "/api/v1/namespaces", &object).await?;
@@ -358,7 +368,7 @@ pub(crate) fn check_timeout(
     what: &str,
     seen: impl FnOnce() -> String,
 ) -> Result<(), ServerError> {
-    if start.elapsed() < PATIENCE {
+    if start.elapsed() < TIMEOUT {
         Ok(())
     } else {
         Err(ServerError::Timeout { what: what.to_owned(), seen: seen() })

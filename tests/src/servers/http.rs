@@ -19,7 +19,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 /// The timeout for a response.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A request that got no response.
 #[derive(Debug, thiserror::Error)]
@@ -177,10 +177,10 @@ impl Client {
 
     /// Sends a request and reads the whole response.
     pub async fn send(&self, request: Request<Bytes>) -> Result<HttpResponse, HttpError> {
-        within(async {
+        with_timeout(async {
             let mut kept = self.kept.lock().await;
             let mut sender = self.target.reconnect(kept.take()).await?;
-            let response = sender.send_request(self.complete(request)?).await?;
+            let response = sender.send_request(self.with_host_and_token(request)?).await?;
             let reply = collect(response).await?;
             *kept = Some(sender);
             Ok(reply)
@@ -190,9 +190,9 @@ impl Client {
 
     /// Sends a request over a new connection, and returns the response without reading its body.
     pub async fn open(&self, request: Request<Bytes>) -> Result<Response<Incoming>, HttpError> {
-        within(async {
+        with_timeout(async {
             let mut sender = self.target.connect().await?;
-            Ok(sender.send_request(self.complete(request)?).await?)
+            Ok(sender.send_request(self.with_host_and_token(request)?).await?)
         })
         .await
     }
@@ -213,7 +213,7 @@ impl Client {
         Ok((response.code, response.json()))
     }
 
-    fn complete(&self, request: Request<Bytes>) -> Result<Request<Full<Bytes>>, HttpError> {
+    fn with_host_and_token(&self, request: Request<Bytes>) -> Result<Request<Full<Bytes>>, HttpError> {
         let mut request = request.map(Full::new);
         let value = |text: &str| header::HeaderValue::from_str(text).map_err(http::Error::from);
         request.headers_mut().insert(header::HOST, value(&self.target.authority)?);
@@ -236,8 +236,8 @@ pub async fn collect(response: Response<Incoming>) -> Result<HttpResponse, HttpE
     Ok(HttpResponse { code: parts.status.as_u16(), headers: parts.headers, body })
 }
 
-async fn within<T>(work: impl Future<Output = Result<T, HttpError>>) -> Result<T, HttpError> {
-    timeout(PATIENCE, work).await.unwrap_or(Err(HttpError::Timeout(PATIENCE)))
+async fn with_timeout<T>(work: impl Future<Output = Result<T, HttpError>>) -> Result<T, HttpError> {
+    timeout(TIMEOUT, work).await.unwrap_or(Err(HttpError::Timeout(TIMEOUT)))
 }
 
 #[cfg(test)]

@@ -22,13 +22,13 @@ pub fn violations(services: &[Value], addresses: &[Value]) -> Vec<String> {
                 found.push(format!("{address} belongs to {other} and {owner}"));
             }
         }
-        let mut own = BTreeSet::new();
+        let mut ports_of_service = BTreeSet::new();
         for (protocol, port) in node_ports(service) {
             // A Service may use the same port number for several protocols, but no other Service may use that number at all.
             let other = ports.insert(port, owner.clone()).filter(|other| *other != owner);
             if let Some(other) = other {
                 found.push(format!("node port {port} belongs to {other} and {owner}"));
-            } else if !own.insert((protocol.clone(), port)) {
+            } else if !ports_of_service.insert((protocol.clone(), port)) {
                 found.push(format!("{owner} has node port {protocol}/{port} twice"));
             }
         }

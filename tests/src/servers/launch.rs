@@ -22,7 +22,7 @@ use crate::{
 
 /// The token of the servers that are started here.
 pub const TOKEN: &str = "admintoken";
-const READY_WITHIN: Duration = Duration::from_mins(1);
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(15);
 /// How many times a start is attempted. A start fails if another process takes the chosen port before the server binds it.
 pub(crate) const STARTS: usize = 3;
@@ -98,8 +98,8 @@ pub(crate) fn free_port() -> std::io::Result<u16> {
 impl Launcher {
     /// Starts a server for a case, and waits for the initial objects that every case expects.
     pub async fn server(&self, case: &Case) -> Result<Server, LaunchError> {
-        let collects = case.controllers.iter().any(|name| name == GARBAGE_COLLECTOR);
-        let controllers = if collects { GARBAGE_COLLECTOR } else { "none" };
+        let needs_garbage_collector = case.controllers.iter().any(|name| name == GARBAGE_COLLECTOR);
+        let controllers = if needs_garbage_collector { GARBAGE_COLLECTOR } else { "none" };
         let server = self.start(&case.server, &["--controllers", controllers]).await?;
         wait_for_start_objects(&server).await?;
         Ok(server)
@@ -127,7 +127,7 @@ impl Launcher {
             }
             Self::Shell(template) => {
                 let (mut command, port) = (Command::new("sh"), free_port()?);
-                let line = fill(template, port, options, dir.path());
+                let line = expand_template(template, port, options, dir.path());
                 command.arg("-c").arg(format!("exec {line}"));
                 (command, Some(port))
             }
@@ -163,7 +163,7 @@ fn lab_arguments(options: &ServerOptions) -> Vec<OsString> {
     text.iter().map(OsString::from).collect()
 }
 
-fn fill(template: &str, port: u16, options: &ServerOptions, dir: &Path) -> String {
+fn expand_template(template: &str, port: u16, options: &ServerOptions, dir: &Path) -> String {
     template
         .replace("{port}", &port.to_string())
         .replace("{cidrs}", &options.service_cidrs.join(","))
@@ -176,7 +176,7 @@ fn fill(template: &str, port: u16, options: &ServerOptions, dir: &Path) -> Strin
 ///
 /// If the test chose the port instead, an unrelated process could bind that port first and receive the test's requests.
 pub(crate) async fn announced(process: &mut Process, prefixes: &[&str]) -> Result<u16, LaunchError> {
-    let deadline = Instant::now() + READY_WITHIN;
+    let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         let output = process.output();
         if let Some(port) = prefixes.iter().find_map(|prefix| port_after(&output, prefix)) {
@@ -196,8 +196,8 @@ pub async fn start_controllers(mut command: Command, log: &Path) -> Result<Proce
     command.arg("--secure-port=0").env("SCM_SHUTDOWN_DELAY_DURATION", "0s");
     let mut process = Process::start(command, log)?;
     announced(&mut process, &ADMIN_PORT_PREFIXES).await?;
-    let shown = secure_port(&process)?;
-    wait_ready(&mut process, &shown).await?;
+    let admin_target = secure_port(&process)?;
+    wait_ready(&mut process, &admin_target).await?;
     Ok(process)
 }
 
@@ -220,7 +220,7 @@ fn port_after(output: &str, prefix: &str) -> Option<u16> {
 /// Waits until `/readyz` returns 200.
 pub(crate) async fn wait_ready(process: &mut Process, target: &Target) -> Result<(), LaunchError> {
     let client = Client::new(target.clone());
-    let deadline = Instant::now() + READY_WITHIN;
+    let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         let reason = match client.get("/readyz").await {
             Ok((200, _)) => return Ok(()),
@@ -238,7 +238,7 @@ pub(crate) async fn wait_ready(process: &mut Process, target: &Target) -> Result
 /// Waits for the namespace, the Service, the IPAddress and the ServiceCIDR that every case begins with.
 async fn wait_for_start_objects(server: &Server) -> Result<(), LaunchError> {
     let client = Client::new(server.target.clone());
-    let deadline = Instant::now() + READY_WITHIN;
+    let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         let Some(missing) = missing_start_object(&client).await? else { return Ok(()) };
         if Instant::now() > deadline {

@@ -96,9 +96,11 @@ impl Rules {
 
     /// Whether any rule allows the request.
     pub fn allow(&self, attributes: &RequestAttributes) -> bool {
-        let here = |(namespace, _): &&(String, PolicyRule)| attributes.namespace.as_ref() == Some(namespace);
-        let here = self.in_namespace.iter().filter(here).map(|(_, rule)| rule);
-        self.everywhere.iter().chain(here).any(|rule| allows(rule, attributes))
+        let in_request_namespace =
+            |(namespace, _): &&(String, PolicyRule)| attributes.namespace.as_ref() == Some(namespace);
+        let in_request_namespace =
+            self.in_namespace.iter().filter(in_request_namespace).map(|(_, rule)| rule);
+        self.everywhere.iter().chain(in_request_namespace).any(|rule| allows(rule, attributes))
     }
 
     /// Returns every allowed combination of verb and resource, as `verb group/resource`.

@@ -30,7 +30,7 @@ const UNCOUNTED_USER_AGENT: &str = "garbage-collector";
 
 /// The statistics of the forwarded requests, and the time of the last write.
 #[derive(Debug)]
-struct Counted {
+struct Statistics {
     writes: Writes,
     last: Instant,
     requests: BTreeSet<RequestAttributes>,
@@ -41,7 +41,7 @@ struct Counted {
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
-    counted: Arc<Mutex<Counted>>,
+    statistics: Arc<Mutex<Statistics>>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -51,14 +51,14 @@ impl Proxy {
         let failed = |error| HttpError::Connect("127.0.0.1:0".to_owned(), error);
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        let counted = Arc::new(Mutex::new(Counted {
+        let statistics = Arc::new(Mutex::new(Statistics {
             writes: Writes::new(),
             last: Instant::now(),
             requests: BTreeSet::new(),
             lists: 0,
         }));
-        let task = tokio::spawn(serve(listener, target, Arc::clone(&counted)));
-        Ok(Self { address, counted, task })
+        let task = tokio::spawn(serve(listener, target, Arc::clone(&statistics)));
+        Ok(Self { address, statistics, task })
     }
 
     /// The URL for the controllers.
@@ -68,22 +68,22 @@ impl Proxy {
 
     /// Returns the time of the last successful write, or the time at which the proxy started if there was no write.
     pub fn last_write(&self) -> Instant {
-        lock(&self.counted).last
+        lock(&self.statistics).last
     }
 
     /// Returns the attributes of all requests since the start.
     pub fn requests(&self) -> BTreeSet<RequestAttributes> {
-        lock(&self.counted).requests.clone()
+        lock(&self.statistics).requests.clone()
     }
 
     /// The number of list requests since the start.
     pub fn lists(&self) -> usize {
-        lock(&self.counted).lists
+        lock(&self.statistics).lists
     }
 
     /// Returns the counts of the writes since the last call, and resets them.
     pub fn take(&self) -> Writes {
-        std::mem::take(&mut lock(&self.counted).writes)
+        std::mem::take(&mut lock(&self.statistics).writes)
     }
 }
 
@@ -93,18 +93,18 @@ impl Drop for Proxy {
     }
 }
 
-fn lock(counted: &Mutex<Counted>) -> MutexGuard<'_, Counted> {
-    counted.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(statistics: &Mutex<Statistics>) -> MutexGuard<'_, Statistics> {
+    statistics.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn serve(listener: TcpListener, target: Target, counted: Arc<Mutex<Counted>>) {
+async fn serve(listener: TcpListener, target: Target, statistics: Arc<Mutex<Statistics>>) {
     // Aborting this task drops the set, which closes every connection.
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         let relay = Arc::new(Relay {
             target: target.clone(),
             kept: AsyncMutex::new(None),
-            counted: Arc::clone(&counted),
+            statistics: Arc::clone(&statistics),
         });
         connections.spawn(async move {
             let service = service_fn(move |request| {
@@ -126,25 +126,25 @@ type Body = Either<Incoming, Full<Bytes>>;
 struct Relay {
     target: Target,
     kept: AsyncMutex<Option<SendRequest<Full<Bytes>>>>,
-    counted: Arc<Mutex<Counted>>,
+    statistics: Arc<Mutex<Statistics>>,
 }
 
 impl Relay {
     async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
         let write = counted_write(&request);
         if let Some(attributes) = RequestAttributes::of(request.method(), request.uri()) {
-            let mut counted = lock(&self.counted);
-            counted.lists += usize::from(attributes.verb == "list");
-            counted.requests.insert(attributes);
+            let mut statistics = lock(&self.statistics);
+            statistics.lists += usize::from(attributes.verb == "list");
+            statistics.requests.insert(attributes);
         }
         match self.forward(request).await {
             Ok(response) => {
                 if let Some((resource, verb)) = write
                     && response.status().is_success()
                 {
-                    let mut counted = lock(&self.counted);
-                    *counted.writes.entry(resource).or_default().entry(verb.to_owned()).or_default() += 1;
-                    counted.last = Instant::now();
+                    let mut statistics = lock(&self.statistics);
+                    *statistics.writes.entry(resource).or_default().entry(verb.to_owned()).or_default() += 1;
+                    statistics.last = Instant::now();
                 }
                 response.map(Either::Left)
             }

@@ -60,24 +60,24 @@ impl Setup {
     }
 
     fn api_server(&self) -> Result<Process, ProcessError> {
-        let at = |name: &str| self.dir.join(name);
+        let path_of = |name: &str| self.dir.join(name);
         let mut server = Command::new(self.assets.join("kube-apiserver"));
         server.args(["--etcd-servers", &self.etcd_url, "--bind-address", "127.0.0.1", "--secure-port"]);
-        server.arg(self.port.to_string()).arg("--cert-dir").arg(at("certs"));
+        server.arg(self.port.to_string()).arg("--cert-dir").arg(path_of("certs"));
         server.args(["--authorization-mode", "RBAC", "--service-cluster-ip-range"]);
         server.arg(self.options.service_cidrs.join(","));
         server.args(["--service-node-port-range", &self.options.node_port_range]);
-        server.arg("--token-auth-file").arg(at("tokens.csv"));
-        server.arg("--client-ca-file").arg(at("ca.crt"));
-        server.arg("--service-account-key-file").arg(at("ca.crt"));
-        server.arg("--service-account-signing-key-file").arg(at("ca.key"));
+        server.arg("--token-auth-file").arg(path_of("tokens.csv"));
+        server.arg("--client-ca-file").arg(path_of("ca.crt"));
+        server.arg("--service-account-key-file").arg(path_of("ca.crt"));
+        server.arg("--service-account-signing-key-file").arg(path_of("ca.key"));
         server.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
         server.arg("--allow-privileged");
         // No controller creates service accounts here, so the ServiceAccount admission plugin is disabled. The plugin that is enabled
         // checks whether a client has permission to block the deletion of an owner.
         server.args(["--disable-admission-plugins", "ServiceAccount"]);
         server.args(["--enable-admission-plugins", "OwnerReferencesPermissionEnforcement"]);
-        Process::start(server, &at("kube-apiserver.log"))
+        Process::start(server, &path_of("kube-apiserver.log"))
     }
 
     async fn etcdctl(&self, args: &[&str]) -> Result<(), LaunchError> {

@@ -44,7 +44,7 @@ fn is_gone(seen: &Value) -> bool {
 }
 
 /// Creates a NodePort Service, and returns its cluster IP and its node port.
-async fn node_port(cluster: &ExternalControllers, name: &str) -> (String, String) {
+async fn create_node_port_service(cluster: &ExternalControllers, name: &str) -> (String, String) {
     let spec = json!({"type": "NodePort", "ports": [{"name": "http", "port": 80}]});
     let created = cluster.send("POST", SERVICES, &service(name, &spec)).await.unwrap();
     let ip = created["spec"]["clusterIP"].as_str().unwrap().to_owned();
@@ -55,7 +55,7 @@ async fn node_port(cluster: &ExternalControllers, name: &str) -> (String, String
 async fn records_follow_services_and_are_recreated() {
     let cluster = start(&[LEDGER]).await;
     let namespace = &cluster.server.namespace;
-    let (ip, port) = node_port(&cluster, "web").await;
+    let (ip, port) = create_node_port_service(&cluster, "web").await;
     let (entry, address) = (format!("{OWN}/nodeports/{port}"), format!("{IP_ADDRESSES}/{ip}"));
     let first =
         cluster.until("the NodePort", &entry, |entry| is_owned_by(entry, namespace, "web")).await.unwrap();
@@ -67,17 +67,17 @@ async fn records_follow_services_and_are_recreated() {
     // A NodePort or IPAddress object that is deleted while in use is recreated.
     cluster.send("DELETE", &entry, &Value::Null).await.unwrap();
     cluster.until("the NodePort again", &entry, is_new(&first)).await.unwrap();
-    let held =
+    let original =
         cluster.until("the IPAddress", &address, |entry| is_owned_by(entry, namespace, "web")).await.unwrap();
     cluster.send("DELETE", &address, &Value::Null).await.unwrap();
-    let again = cluster.until("the IPAddress again", &address, is_new(&held)).await.unwrap();
+    let again = cluster.until("the IPAddress again", &address, is_new(&original)).await.unwrap();
     assert!(is_owned_by(&again, namespace, "web"), "{again}");
     let path = format!("{SERVICES}/web");
     cluster.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
     cluster.until("no NodePort", &entry, is_gone).await.unwrap();
     cluster.send("DELETE", &path, &Value::Null).await.unwrap();
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
-    let (next_ip, next_port) = node_port(&cluster, "next").await;
+    let (next_ip, next_port) = create_node_port_service(&cluster, "next").await;
     for (message, trigger) in [
         (format!("released nodePort {port}"), "service changed"),
         (format!("released clusterIP {ip}"), "service deleted"),
@@ -93,12 +93,12 @@ async fn records_follow_services_and_are_recreated() {
 async fn ranges_and_pools_report_their_status() {
     let cluster = start(&[LEDGER]).await;
     let name = cluster.server.namespace.clone();
-    let absurd = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
+    let inverted_range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": name}, "spec": {"firstPort": 32000, "lastPort": 31000, "role": "Dynamic"}});
     let (code, message) =
-        cluster.server.client.call("POST", &format!("{OWN}/nodeportranges"), &absurd).await.unwrap();
+        cluster.server.client.call("POST", &format!("{OWN}/nodeportranges"), &inverted_range).await.unwrap();
     assert_eq!(code, 422, "{message}");
-    let mut range = absurd;
+    let mut range = inverted_range;
     range["spec"] = json!({"firstPort": 31990, "lastPort": 31999, "role": "StaticOnly"});
     cluster.send("POST", &format!("{OWN}/nodeportranges"), &range).await.unwrap();
     let path = format!("{OWN}/nodeportranges/{name}");
@@ -138,12 +138,12 @@ async fn ranges_and_pools_report_their_status() {
 
 /// Creates the Services and waits for their NodePort objects, then restarts the audit controllers with the flags in `more`. Returns the
 /// controllers and the paths of the NodePort objects.
-async fn start_after(services: &[&str], more: &[&str]) -> (ExternalControllers, Vec<String>) {
+async fn restart_with_services(services: &[&str], more: &[&str]) -> (ExternalControllers, Vec<String>) {
     let cluster = start(&[AUDITS]).await;
     let namespace = &cluster.server.namespace;
     let mut entries = Vec::new();
     for name in services {
-        let entry = format!("{OWN}/nodeports/{}", node_port(&cluster, name).await.1);
+        let entry = format!("{OWN}/nodeports/{}", create_node_port_service(&cluster, name).await.1);
         cluster.until("the NodePort", &entry, |entry| is_owned_by(entry, namespace, name)).await.unwrap();
         entries.push(entry);
     }
@@ -153,8 +153,8 @@ async fn start_after(services: &[&str], more: &[&str]) -> (ExternalControllers, 
 }
 
 #[tokio::test]
-async fn repair_report_emits_events_and_changes_nothing() {
-    let (cluster, entries) = start_after(&["one", "two"], &["--repair=report"]).await;
+async fn repair_mode_report_emits_events_and_changes_nothing() {
+    let (cluster, entries) = restart_with_services(&["one", "two"], &["--repair=report"]).await;
     // By the time the second Service has its Event, a duplicate Event for the first would have appeared.
     for (name, entry) in ["one", "two"].into_iter().zip(&entries) {
         cluster.send("DELETE", entry, &Value::Null).await.unwrap();
@@ -175,9 +175,9 @@ async fn repair_report_emits_events_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn repair_off_counts_findings() {
-    let open = "--authorization-always-allow-paths=/metrics,/readyz";
-    let (cluster, entries) = start_after(&["web"], &["--repair=off", open]).await;
+async fn repair_mode_off_only_counts_findings() {
+    let allow_metrics = "--authorization-always-allow-paths=/metrics,/readyz";
+    let (cluster, entries) = restart_with_services(&["web"], &["--repair=off", allow_metrics]).await;
     cluster.send("DELETE", &entries[0], &Value::Null).await.unwrap();
     let counted = "service_ledger_findings{reason=\"PortNotAllocated\"} 1";
     let scrape = async || cluster.ask_controllers("/metrics", None).await.unwrap().1;
@@ -190,7 +190,7 @@ async fn repair_off_counts_findings() {
 #[tokio::test]
 async fn records_that_leaked_during_downtime_are_released() {
     let cluster = start(&[AUDITS]).await;
-    let (ip, port) = node_port(&cluster, "web").await;
+    let (ip, port) = create_node_port_service(&cluster, "web").await;
     let (entry, address) = (format!("{OWN}/nodeports/{port}"), format!("{IP_ADDRESSES}/{ip}"));
     let namespace = cluster.server.namespace.clone();
     cluster.until("the NodePort", &entry, |entry| is_owned_by(entry, &namespace, "web")).await.unwrap();
@@ -207,14 +207,14 @@ async fn records_that_leaked_during_downtime_are_released() {
 #[tokio::test]
 async fn a_protected_address_stays_until_its_service_is_deleted() {
     let cluster = start(&[AUDITS, "--protect-addresses"]).await;
-    let (ip, _) = node_port(&cluster, "web").await;
+    let (ip, _) = create_node_port_service(&cluster, "web").await;
     let address = format!("{IP_ADDRESSES}/{ip}");
-    let guarded = |entry: &Value| entry["metadata"]["finalizers"] == json!([IN_USE]);
-    let held = cluster.until("the finalizer", &address, guarded).await.unwrap();
+    let has_finalizer = |entry: &Value| entry["metadata"]["finalizers"] == json!([IN_USE]);
+    let original = cluster.until("the finalizer", &address, has_finalizer).await.unwrap();
     cluster.send("DELETE", &address, &Value::Null).await.unwrap();
-    let (_, stays) = cluster.server.client.get(&address).await.unwrap();
-    assert_eq!(stays["metadata"]["uid"], held["metadata"]["uid"], "{stays}");
-    assert!(stays["metadata"]["deletionTimestamp"].is_string(), "{stays}");
+    let (_, terminating) = cluster.server.client.get(&address).await.unwrap();
+    assert_eq!(terminating["metadata"]["uid"], original["metadata"]["uid"], "{terminating}");
+    assert!(terminating["metadata"]["deletionTimestamp"].is_string(), "{terminating}");
     let same = service("other", &json!({"clusterIP": ip, "ports": [{"port": 80}]}));
     let services = cluster.server.path("", "services");
     let (code, message) = cluster.server.client.call("POST", &services, &same).await.unwrap();
@@ -222,15 +222,15 @@ async fn a_protected_address_stays_until_its_service_is_deleted() {
     cluster.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
     // Without the flag, the controller removes the existing finalizers.
-    let (ip, _) = node_port(&cluster, "later").await;
+    let (ip, _) = create_node_port_service(&cluster, "later").await;
     let address = format!("{IP_ADDRESSES}/{ip}");
-    cluster.until("the finalizer", &address, guarded).await.unwrap();
+    cluster.until("the finalizer", &address, has_finalizer).await.unwrap();
     let server = cluster.kill().await.unwrap();
     let cluster = ExternalControllers::on(server, BINARY, Account::Ledger, &["--leader-elect=false", AUDITS])
         .await
         .unwrap();
-    let bare = |entry: &Value| entry["metadata"]["finalizers"].is_null();
-    cluster.until("no finalizer", &address, bare).await.unwrap();
+    let has_no_finalizer = |entry: &Value| entry["metadata"]["finalizers"].is_null();
+    cluster.until("no finalizer", &address, has_no_finalizer).await.unwrap();
     cluster.stop().await.unwrap();
 }
 

@@ -38,7 +38,7 @@ async fn start_ledger(server: ApiServer, content_type: &str) -> ExternalControll
 
 /// Creates a Service with a port below 30010, which the ledger reports as out of range, and returns that Event. By then, the ledger has
 /// also handled all earlier findings.
-async fn audited(ledger: &ExternalControllers, port: u16) -> Value {
+async fn wait_for_audit(ledger: &ExternalControllers, port: u16) -> Value {
     let name = format!("marker-{port}");
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]});
     ledger.send("POST", SERVICES, &service(&name, &spec)).await.unwrap();
@@ -55,7 +55,7 @@ fn address_writes(ledger: &ExternalControllers) -> Vec<&'static str> {
 }
 
 /// Replaces an object in etcd, which bypasses kube-apiserver's defaults.
-async fn store(server: &mut ApiServer, key: &str, object: &Value) {
+async fn write_to_etcd(server: &mut ApiServer, key: &str, object: &Value) {
     let url = format!("http://{}", server.real_server().unwrap().etcd_address().unwrap());
     let etcd = Client::new(Target::new(&url, tls::trusting_any_server().unwrap(), None).unwrap());
     let put = json!({"key": STANDARD.encode(server.at(key)), "value": STANDARD.encode(object.to_string())});
@@ -75,17 +75,21 @@ async fn a_service_from_before_dual_stack_keeps_its_address() {
         }
         let mut address = server.send("GET", &format!("{IP_ADDRESSES}/{ip}"), &Value::Null).await.unwrap();
         address["metadata"]["creationTimestamp"] = json!("2020-01-01T00:00:00Z");
-        store(&mut server, &format!("/registry/ipaddresses/{ip}"), &address).await;
+        write_to_etcd(&mut server, &format!("/registry/ipaddresses/{ip}"), &address).await;
 
         let mut ledger = start_ledger(server, content_type).await;
         for (name, mut object) in services {
             for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
                 object["spec"].as_object_mut().unwrap().remove(field);
             }
-            store(&mut ledger.server, &format!("/registry/services/specs/{{namespace}}/{name}"), &object)
-                .await;
+            write_to_etcd(
+                &mut ledger.server,
+                &format!("/registry/services/specs/{{namespace}}/{name}"),
+                &object,
+            )
+            .await;
         }
-        audited(&ledger, 30000 + number).await;
+        wait_for_audit(&ledger, 30000 + number).await;
         assert_eq!(address_writes(&ledger), [] as [&str; 0], "{content_type}");
         let (_, metrics) = ledger.ask_controllers("/metrics", None).await.unwrap();
         assert!(metrics.contains("service_ledger_services_without_values 0"), "{metrics}");
@@ -110,7 +114,7 @@ async fn a_headless_service_from_before_dual_stack_keeps_its_ipv6_endpoints() {
     let object = json!({"apiVersion": "v1", "kind": "Service",
         "metadata": {"namespace": run.server.namespace, "name": "web", "uid": "web"},
         "spec": {"clusterIP": "None", "selector": {"app": "web"}, "ports": [{"port": 80}]}});
-    store(&mut run.server, "/registry/services/specs/{namespace}/web", &object).await;
+    write_to_etcd(&mut run.server, "/registry/services/specs/{namespace}/web", &object).await;
     run.until("the slice", SLICES, |list| list.to_string().contains("fd00::7")).await.unwrap();
     let path = format!("{ENDPOINTS}/web");
     let endpoints = run.until("the Endpoints", &path, |seen| seen["kind"] == "Endpoints").await.unwrap();
@@ -120,7 +124,7 @@ async fn a_headless_service_from_before_dual_stack_keeps_its_ipv6_endpoints() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn the_releases_of_an_update_are_not_repaired() {
+async fn the_audit_does_not_recreate_records_that_an_update_is_releasing() {
     let ledger = start_ledger(start_server().await, "vnd.kubernetes.protobuf").await;
     // kube-apiserver releases the address, then each port, and only then stores the Service.
     let ports: Vec<Value> = (80..90).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
@@ -133,10 +137,10 @@ async fn the_releases_of_an_update_are_not_repaired() {
         ledger.until("the NodePort", &record, |seen| seen["kind"] == "NodePort").await.unwrap();
         ledger.send("PATCH", &format!("{SERVICES}/{name}"), &external).await.unwrap();
     }
-    let event = audited(&ledger, 30000).await;
+    let event = wait_for_audit(&ledger, 30000).await;
     assert_eq!(address_writes(&ledger), [] as [&str; 0]);
     assert_eq!(event["source"]["component"], "node-port-audit-controller");
-    let of_audit = format!("{EVENTS}?fieldSelector=source=ip-address-audit-controller");
-    assert_eq!(ledger.send("GET", &of_audit, &Value::Null).await.unwrap()["items"], json!([]));
+    let audit_events_path = format!("{EVENTS}?fieldSelector=source=ip-address-audit-controller");
+    assert_eq!(ledger.send("GET", &audit_events_path, &Value::Null).await.unwrap()["items"], json!([]));
     ledger.stop().await.unwrap();
 }

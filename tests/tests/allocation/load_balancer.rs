@@ -20,7 +20,7 @@ async fn install(server: &ApiServer, definition: Value) {
     server.until("the CRD", &path, |list| list["items"].is_array()).await.unwrap();
 }
 
-async fn prepared(server: ApiServer) -> ApiServer {
+async fn with_pool_crd(server: ApiServer) -> ApiServer {
     install(&server, json!(service_api::crds::load_balancer_definition())).await;
     server
 }
@@ -72,17 +72,19 @@ async fn write_ingress(server: &ApiServer, name: &str, ingress: Value) -> Value 
     server.send("PATCH", &path, &json!({"status": status})).await.unwrap()
 }
 
-fn each(list: &Value) -> impl Iterator<Item = &Value> {
+fn array_items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
 fn condition<'a>(object: &'a Value, type_: &str) -> &'a Value {
-    each(&object["status"]["conditions"]).find(|condition| condition["type"] == type_).unwrap_or(&Value::Null)
+    array_items(&object["status"]["conditions"])
+        .find(|condition| condition["type"] == type_)
+        .unwrap_or(&Value::Null)
 }
 
 /// Returns a Service's load balancer addresses, followed by the reason of its `ASSIGNED_CONDITION`.
 fn summary(service: &Value) -> String {
-    let addresses = each(&service["status"]["loadBalancer"]["ingress"]).map(|entry| &entry["ip"]);
+    let addresses = array_items(&service["status"]["loadBalancer"]["ingress"]).map(|entry| &entry["ip"]);
     addresses
         .chain([&condition(service, ASSIGNED_CONDITION)["reason"]])
         .filter_map(Value::as_str)
@@ -103,25 +105,28 @@ async fn until_pool(server: &ApiServer, name: &str, type_: &str, reason: &str) -
 
 /// Waits for an Event, and returns its message.
 async fn until_event(server: &ApiServer, path: &str, name: &str, reason: &str) -> String {
-    let is_it = |event: &&Value| event["involvedObject"]["name"] == name && event["reason"] == reason;
-    let list =
-        server.until(reason, path, |list| each(&list["items"]).any(|event| is_it(&event))).await.unwrap();
-    each(&list["items"]).find(is_it).unwrap()["message"].as_str().unwrap().to_owned()
+    let is_match = |event: &&Value| event["involvedObject"]["name"] == name && event["reason"] == reason;
+    let list = server
+        .until(reason, path, |list| array_items(&list["items"]).any(|event| is_match(&event)))
+        .await
+        .unwrap();
+    array_items(&list["items"]).find(is_match).unwrap()["message"].as_str().unwrap().to_owned()
 }
 
 const POOL_EVENTS: &str = "/api/v1/namespaces/default/events";
 
 #[tokio::test]
 async fn cases_1_8_19_a_restart_with_a_full_pool_writes_nothing_and_objects_change_while_it_is_down() {
-    let server = prepared(ApiServer::start(BINARY).await.unwrap()).await;
+    let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
     add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.20"]})).await;
     for number in 0..25 {
         create(&server, &format!("s{number}"), json!({})).await;
     }
     let run = start(server, &[]).await;
-    let is_decided = |list: &Value| each(&list["items"]).all(|service| !summary(service).is_empty());
-    let before = run.until("all conditions", SERVICES, is_decided).await.unwrap();
-    let mut states: Vec<String> = each(&before["items"]).map(summary).collect();
+    let all_have_status =
+        |list: &Value| array_items(&list["items"]).all(|service| !summary(service).is_empty());
+    let before = run.until("all conditions", SERVICES, all_have_status).await.unwrap();
+    let mut states: Vec<String> = array_items(&before["items"]).map(summary).collect();
     states.sort();
     states.dedup();
     assert_eq!((states.len(), states[20].as_str()), (21, "PoolFull"), "{states:?}");
@@ -145,15 +150,20 @@ async fn cases_1_8_19_a_restart_with_a_full_pool_writes_nothing_and_objects_chan
     assert_eq!(run.send("GET", SERVICES, &Value::Null).await.unwrap()["items"], before["items"]);
 
     let server = run.kill().await.unwrap();
-    let holder = each(&before["items"]).find(|service| summary(service).ends_with("Assigned")).unwrap();
+    let holder =
+        array_items(&before["items"]).find(|service| summary(service).ends_with("Assigned")).unwrap();
     delete(&server, &format!("{SERVICES}/{}", holder["metadata"]["name"].as_str().unwrap())).await;
     add_pool(&server, "more", json!({"addresses": ["198.51.100.4/30"]})).await;
     let run = start(server, &[]).await;
-    let is_served = |list: &Value| each(&list["items"]).all(|service| summary(service).ends_with("Assigned"));
-    let after = run.until("an address for every Service", SERVICES, is_served).await.unwrap();
-    assert_eq!(each(&after["items"]).map(summary).collect::<std::collections::BTreeSet<_>>().len(), 24);
+    let all_assigned =
+        |list: &Value| array_items(&list["items"]).all(|service| summary(service).ends_with("Assigned"));
+    let after = run.until("an address for every Service", SERVICES, all_assigned).await.unwrap();
+    assert_eq!(
+        array_items(&after["items"]).map(summary).collect::<std::collections::BTreeSet<_>>().len(),
+        24
+    );
     let is_old = |service: &&Value| summary(service).ends_with("Assigned") && *service != holder;
-    let other = each(&before["items"]).find(is_old).unwrap();
+    let other = array_items(&before["items"]).find(is_old).unwrap();
     delete(&run.server, &format!("{SERVICES}/{}", other["metadata"]["name"].as_str().unwrap())).await;
     let address = other["status"]["loadBalancer"]["ingress"][0]["ip"].as_str().unwrap();
     run.until_logged(&["released load balancer address", address, "service deleted"]).await.unwrap();
@@ -162,7 +172,7 @@ async fn cases_1_8_19_a_restart_with_a_full_pool_writes_nothing_and_objects_chan
 
 #[tokio::test]
 async fn cases_2_3_17_pools_change_and_services_keep_or_regain_their_addresses() {
-    let run = start(prepared(ApiServer::start(BINARY).await.unwrap()).await, &[]).await;
+    let run = start(with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await, &[]).await;
     let server = &run.server;
     create(server, "web", json!({})).await;
     until(server, "web", "NoPool").await;
@@ -215,7 +225,7 @@ async fn cases_2_3_17_pools_change_and_services_keep_or_regain_their_addresses()
 
 #[tokio::test]
 async fn cases_12_20_sharing_conflicts_and_other_controllers_are_reported() {
-    let server = prepared(ApiServer::start(BINARY).await.unwrap()).await;
+    let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
     add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.9"]})).await;
     create(&server, "classed", json!({"loadBalancerClass": "example.com/other"})).await;
     let classed = write_ingress(&server, "classed", json!([{"ip": "192.0.2.1"}])).await;
@@ -267,7 +277,7 @@ async fn cases_12_20_sharing_conflicts_and_other_controllers_are_reported() {
 }
 
 /// Sets a Service's `ANNOUNCED_CONDITION`, as an announcer would.
-async fn report(server: &ApiServer, name: &str, reason: &str) {
+async fn set_announced_condition(server: &ApiServer, name: &str, reason: &str) {
     let path = format!("{SERVICES}/{name}");
     let service = server.send("GET", &path, &Value::Null).await.unwrap();
     let status = if reason == "Announced" { "True" } else { "False" };
@@ -282,7 +292,7 @@ async fn report(server: &ApiServer, name: &str, reason: &str) {
 
 #[tokio::test]
 async fn only_an_automatic_address_that_never_worked_is_replaced_after_a_conflict() {
-    let server = prepared(ApiServer::start(BINARY).await.unwrap()).await;
+    let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
     add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.20"]})).await;
     create(&server, "adopted", json!({})).await;
     write_ingress(&server, "adopted", json!([{"ip": "192.0.2.1"}])).await;
@@ -298,16 +308,16 @@ async fn only_an_automatic_address_that_never_worked_is_replaced_after_a_conflic
     for (name, expected) in kept {
         until(server, name, expected).await;
     }
-    report(server, "worked", "Announced").await;
+    set_announced_condition(server, "worked", "Announced").await;
     for (name, _) in kept {
-        report(server, name, "AddressConflict").await;
+        set_announced_condition(server, name, "AddressConflict").await;
     }
 
     create(server, "new", json!({})).await;
     for last in 4..=9 {
         let service = until(server, "new", &format!("192.0.2.{last} Assigned")).await;
         assert_eq!(condition(&service, ANNOUNCED_CONDITION), &Value::Null);
-        report(server, "new", "AddressConflict").await;
+        set_announced_condition(server, "new", "AddressConflict").await;
     }
     create(server, "next", json!({})).await;
     until(server, "next", "192.0.2.10 Assigned").await;
@@ -318,8 +328,8 @@ async fn only_an_automatic_address_that_never_worked_is_replaced_after_a_conflic
 }
 
 #[tokio::test]
-async fn a_request_replaces_the_addresses_of_a_removed_load_balancer_and_a_host_name_freezes_nothing() {
-    let server = prepared(ApiServer::start(BINARY).await.unwrap()).await;
+async fn a_requested_address_replaces_foreign_addresses_and_a_hostname_does_not_block_updates() {
+    let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
     add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.3"], "coolDownSeconds": 600})).await;
     create(&server, "web", json!({})).await;
     write_ingress(&server, "web", json!([{"ip": "192.0.2.11"}, {"ip": "192.0.2.12"}])).await;
@@ -393,7 +403,8 @@ async fn case_16_dual_stack_from_two_pools_on_kubernetes_1_30() {
     let mut options = ranges();
     options.service_cidrs.push("fd00:96::/112".to_owned());
     let server =
-        prepared(ApiServer::real(require::variable("KUBE_BIN_1_30").into(), &options).await.unwrap()).await;
+        with_pool_crd(ApiServer::real(require::variable("KUBE_BIN_1_30").into(), &options).await.unwrap())
+            .await;
     add_pool(&server, "four", json!({"addresses": ["192.0.2.0/24"]})).await;
     let run = start(server, &[]).await;
     create(&run.server, "prefers", json!({"ipFamilyPolicy": "PreferDualStack"})).await;

@@ -22,9 +22,9 @@ use super::{Outcome, parse, print_medians};
 
 const QUEUED: usize = 600;
 /// The Service whose first pod becomes unready.
-const VICTIM: Workload = Workload { name: "victim", services: 1, pods: 2, namespaces: 1 };
+const MEASURED: Workload = Workload { name: "victim", services: 1, pods: 2, namespaces: 1 };
 const NAMESPACE: &str = "/api/v1/namespaces/backlog";
-const PATIENCE: Duration = Duration::from_mins(5);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 struct Backlog {
     client: Client,
@@ -54,7 +54,7 @@ pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
 }
 
 impl Backlog {
-    /// Creates the `VICTIM` Service, the Services that will be queued, and one pod that all of the queued Services select.
+    /// Creates the `MEASURED` Service, the Services that will be queued, and one pod that all of the queued Services select.
     async fn create(server: &RealServer) -> Outcome<Self> {
         let (target, labels) = (&server.target, json!({"app": "shared"}));
         let namespace =
@@ -68,7 +68,7 @@ impl Backlog {
         });
         let objects =
             services.chain([LoadRequest::json(Method::POST, &format!("{NAMESPACE}/pods"), &pod)]).collect();
-        for requests in VICTIM.setup().into_iter().chain([vec![namespace], objects]) {
+        for requests in MEASURED.setup().into_iter().chain([vec![namespace], objects]) {
             send_all(target, requests, CONNECTIONS).await?;
         }
         let (connection, seen) =
@@ -85,10 +85,10 @@ impl Backlog {
         self.set_ready(false).await?;
         self.set_ready(true).await?;
         self.until_quiet().await?;
-        let (before, begun) = (self.seen.events(), Instant::now());
+        let (before, started) = (self.seen.events(), Instant::now());
         self.change_shared_pod().await?;
         while self.seen.events() == before {
-            if begun.elapsed() > PATIENCE {
+            if started.elapsed() > TIMEOUT {
                 return Err("no slice followed the shared pod".into());
             }
             sleep(Duration::from_millis(1)).await;
@@ -116,8 +116,8 @@ impl Backlog {
     /// Returns the time from sending the pod's status until the pod's slice shows the new readiness.
     async fn set_ready(&mut self, ready: bool) -> Outcome<Duration> {
         let sent = Instant::now();
-        self.connection.send(&VICTIM.status(0, ready)).await?;
-        Ok(self.seen.until(0, ready, PATIENCE).await.ok_or("the slice did not follow its pod")? - sent)
+        self.connection.send(&MEASURED.status(0, ready)).await?;
+        Ok(self.seen.until(0, ready, TIMEOUT).await.ok_or("the slice did not follow its pod")? - sent)
     }
 
     async fn until_quiet(&self) -> Outcome<()> {

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
 use super::scenario::{CONNECTIONS, QUIET, spawn_with};
-use super::takeover::{ELECTION, LEASE, NAMESPACE, PATIENCE, RETRY_PERIOD};
+use super::takeover::{ELECTION, LEASE, NAMESPACE, RETRY_PERIOD, TIMEOUT};
 use super::{Outcome, median, parse};
 
 const MEASURES: [&str; 7] = [
@@ -60,9 +60,9 @@ pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
         let (name, command) = parse(&line)?;
         let stuck = |_| format!("`{command}` is stuck");
         if results.is_empty() {
-            timeout(PATIENCE, cluster.publish(command)).await.map_err(stuck)??;
+            timeout(TIMEOUT, cluster.publish(command)).await.map_err(stuck)??;
         }
-        let turn = timeout(PATIENCE, cluster.turn(command)).await.map_err(stuck)??;
+        let turn = timeout(TIMEOUT, cluster.turn(command)).await.map_err(stuck)??;
         eprintln!("{name}: {turn:.2?}");
         match results.iter_mut().find(|(known, _)| known == name) {
             Some((_, turns)) => turns.push(turn),

@@ -25,7 +25,7 @@ type Turns = Vec<[Cost; PHASES.len()]>;
 
 /// The name for turns that run `bench_wire`. That tool cannot do a cold start, so an earlier turn must have created the slices and the
 /// Endpoints objects.
-const FLOOR: &str = "floor";
+const LOWER_BOUND: &str = "floor";
 
 /// Splits a line of input into the name and the command of a turn.
 fn parse(line: &str) -> Outcome<(&str, &str)> {
@@ -41,12 +41,12 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 /// Prints a table with the median of each name's turns, and the ratio of each median to the first name's median.
 fn print_medians(title: &str, measure: &str, turns: &[(String, Duration)]) {
     println!("\n| {title} | {measure}, ms |\n| --- | --- |");
-    let of = |name: &str| {
+    let median_of = |name: &str| {
         median(turns.iter().filter(|turn| turn.0 == name).map(|turn| turn.1.as_secs_f64() * 1e3))
     };
     for (index, (name, _)) in turns.iter().enumerate() {
         if turns[..index].iter().all(|turn| turn.0 != *name) {
-            println!("| {name} | {:.1} ({:.3}) |", of(name), of(name) / of(&turns[0].0));
+            println!("| {name} | {:.1} ({:.3}) |", median_of(name), median_of(name) / median_of(&turns[0].0));
         }
     }
 }
@@ -67,7 +67,7 @@ async fn run() -> Outcome<()> {
     for line in std::io::stdin().lines() {
         let line = line?;
         let (name, command) = parse(&line)?;
-        let turn = if name == FLOOR {
+        let turn = if name == LOWER_BOUND {
             let [restart, readiness, irrelevant] =
                 scenario.warm_turn(&format!("{command} {UPDATES}")).await?;
             [[f64::NAN; MEASURES.len()], restart, readiness, irrelevant]

@@ -33,7 +33,7 @@ use super::scenario::{CONNECTIONS, spawn};
 use super::{Outcome, parse};
 
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/crowd-0/endpointslices";
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// A turn ends when no slice has been written for this long.
 const QUIET: Duration = Duration::from_secs(5);
 /// `STARTUP` is the time from when a new pod gets its address until it is ready. `SHUTDOWN` is the time from the deletion of an old pod
@@ -165,8 +165,8 @@ impl Rollout {
         let deleted_at = Instant::now();
         let (deleted, removed, added) = tokio::join!(
             self.delete(client, old),
-            self.seen.until_removed(old, PATIENCE),
-            self.seen.until(new, true, PATIENCE)
+            self.seen.until_removed(old, TIMEOUT),
+            self.seen.until(new, true, TIMEOUT)
         );
         deleted?;
         let (removed, added) = removed.zip(added).ok_or("the slices did not follow the pods")?;
@@ -184,7 +184,7 @@ impl Rollout {
     }
 
     async fn until_ready(&self, pods: usize) -> Outcome<()> {
-        if self.seen.until_ready(pods, PATIENCE).await {
+        if self.seen.until_ready(pods, TIMEOUT).await {
             return Ok(());
         }
         Err(format!("the slices have {} ready endpoints instead of {pods}", self.seen.ready()).into())

@@ -112,32 +112,32 @@ impl Scenario {
     }
 
     async fn launch(&self, command: &str) -> Outcome<(Process, Cost)> {
-        let before = self.begin(None).await?;
+        let before = self.begin_phase(None).await?;
         // Every pod is larger than 1 kB, so this many received bytes show that the process is listing the pods.
-        let listed = self.relay.bytes().1 + WORKLOAD.all_pods() as u64 * 1000;
+        let listing_threshold = self.relay.bytes().1 + WORKLOAD.all_pods() as u64 * 1000;
         let mut process = spawn(command, self.dir.path())?;
-        while self.relay.bytes().1 < listed {
+        while self.relay.bytes().1 < listing_threshold {
             process.check_running()?;
             sleep(Duration::from_millis(50)).await;
         }
-        let cost = self.end(&process, before).await?;
+        let cost = self.end_phase(&process, before).await?;
         Ok((process, cost))
     }
 
     async fn update(&self, process: &Process, requests: Vec<LoadRequest>) -> Outcome<Cost> {
-        let before = self.begin(process.id()).await?;
+        let before = self.begin_phase(process.id()).await?;
         send_paced(&self.server.target, requests, CONNECTIONS, PER_SECOND).await?;
-        self.end(process, before).await
+        self.end_phase(process, before).await
     }
 
     /// Begins a phase, and returns the current counters. The server first collects its garbage, so that this phase does not pay for the
     /// garbage of the previous phase.
-    async fn begin(&self, pid: Option<u32>) -> Outcome<Cost> {
+    async fn begin_phase(&self, pid: Option<u32>) -> Outcome<Cost> {
         self.client.get("/debug/pprof/heap?gc=1").await?;
         self.counters(pid).await
     }
 
-    async fn end(&self, process: &Process, before: Cost) -> Outcome<Cost> {
+    async fn end_phase(&self, process: &Process, before: Cost) -> Outcome<Cost> {
         let (mut received, mut since) = (0, Instant::now());
         while since.elapsed() < QUIET {
             sleep(Duration::from_millis(50)).await;

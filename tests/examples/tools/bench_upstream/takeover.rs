@@ -29,7 +29,7 @@ pub(super) const ELECTION: &str =
 pub(super) const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases/takeover";
 /// The default of `--leader-elect-retry-period` in both programs.
 pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(2);
-pub(super) const PATIENCE: Duration = Duration::from_mins(5);
+pub(super) const TIMEOUT: Duration = Duration::from_mins(5);
 
 struct Takeover<'a> {
     server: &'a RealServer,
@@ -59,8 +59,8 @@ pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
         let line = line?;
         let (name, command) = parse(&line)?;
         let stuck = |_| format!("`{command}` is stuck");
-        let terminated = timeout(PATIENCE, takeover.turn(command, "TERM")).await.map_err(stuck)??;
-        let killed = timeout(PATIENCE, takeover.turn(command, "KILL")).await.map_err(stuck)??;
+        let terminated = timeout(TIMEOUT, takeover.turn(command, "TERM")).await.map_err(stuck)??;
+        let killed = timeout(TIMEOUT, takeover.turn(command, "KILL")).await.map_err(stuck)??;
         eprintln!("{name}: {:.1?}, with {:.1?} of CPU", killed.catching_up, killed.server_cpu);
         after_sigterm.push((name.to_owned(), terminated.without_leader));
         after_sigkill.push((name.to_owned(), killed.without_leader));

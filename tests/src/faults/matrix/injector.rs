@@ -30,7 +30,7 @@ use crate::servers::http::{Client, HttpError, Target};
 use crate::servers::permissions::RequestAttributes;
 
 /// The label that assigns a ServiceCIDR to a namespace.
-pub(super) const OWNER: &str = "matrix-namespace";
+pub(super) const NAMESPACE_LABEL: &str = "matrix-namespace";
 /// The length of [`Fault::Delay`]. Two delayed requests fit into the Lease's renew deadline, but three do not.
 const DELAY: Duration = Duration::from_secs(4);
 
@@ -128,7 +128,7 @@ impl Shared {
             .write_all(format!("{:7.3} {line}\n", self.created.elapsed().as_secs_f64()).as_bytes());
     }
 
-    fn is_faulty(&self) -> bool {
+    fn is_fault_active(&self) -> bool {
         self.began.is_cancelled() && !self.ended.is_cancelled()
     }
 
@@ -140,23 +140,24 @@ impl Shared {
         let (mut parts, body) = request.into_parts();
         let body = body.collect().await.map_err(HttpError::from)?.to_bytes();
         let attributes = RequestAttributes::of(&parts.method, &parts.uri);
-        let is_affected =
-            self.is_faulty() && attributes.as_ref().is_some_and(|attributes| self.cell.affects(attributes));
+        let is_affected = self.is_fault_active()
+            && attributes.as_ref().is_some_and(|attributes| self.cell.affects(attributes));
         let fault = is_affected.then_some(self.cell.fault);
         self.requests.fetch_add(self.began.is_cancelled().into(), Relaxed);
         self.affected.fetch_add(is_affected.into(), Relaxed);
         self.log(format_args!("{} {}{}", parts.method, parts.uri, if is_affected { " (fault)" } else { "" }));
 
         if let Some(attributes) = &attributes {
-            parts.uri = confine(&parts.uri, attributes, &self.namespace).map_err(HttpError::from)?;
+            parts.uri =
+                restrict_to_namespace(&parts.uri, attributes, &self.namespace).map_err(HttpError::from)?;
         }
         parts.headers.remove(header::TRANSFER_ENCODING);
         let request = Request::from_parts(parts, body);
         let watched =
             attributes.filter(|attributes| attributes.verb == "watch").map(|attributes| attributes.resource);
         match fault {
-            Some(Fault::Status(410)) if watched.is_some() => return Ok(whole(expired_watch())),
-            Some(Fault::Status(code)) => return Ok(whole(rejection(code))),
+            Some(Fault::Status(410)) if watched.is_some() => return Ok(with_boxed_body(expired_watch())),
+            Some(Fault::Status(code)) => return Ok(with_boxed_body(rejection(code))),
             Some(Fault::Silence) => {
                 self.ended.cancelled().await;
                 return Err(Closed::Injected);
@@ -172,7 +173,7 @@ impl Shared {
             *response.status_mut() = reply.code.try_into().unwrap_or_default();
             *response.headers_mut() = reply.headers;
             response.headers_mut().remove(header::TRANSFER_ENCODING);
-            whole(response)
+            with_boxed_body(response)
         };
         if fault == Some(Fault::Lost) { Err(Closed::Injected) } else { Ok(response) }
     }
@@ -214,7 +215,7 @@ impl Shared {
     ) {
         let is_affected = is_target && matches!(&*self.cell.verb, "watch" | ANY);
         while let Some(Ok(frame)) = body.frame().await {
-            let delay = match (is_affected && self.is_faulty()).then_some(self.cell.fault) {
+            let delay = match (is_affected && self.is_fault_active()).then_some(self.cell.fault) {
                 Some(Fault::Silence) => return std::future::pending().await,
                 Some(Fault::Delay) => DELAY,
                 _ => Duration::ZERO,
@@ -241,12 +242,16 @@ impl Shared {
     }
 }
 
-fn whole(response: Response<Bytes>) -> Response<Body> {
+fn with_boxed_body(response: Response<Bytes>) -> Response<Body> {
     response.map(|body| Full::new(body).boxed_unsync())
 }
 
 /// Restricts a list or a watch of the whole cluster to a namespace. Nodes and IPAddresses are shared, since no manager writes them.
-fn confine(uri: &Uri, attributes: &RequestAttributes, namespace: &str) -> Result<Uri, http::Error> {
+fn restrict_to_namespace(
+    uri: &Uri,
+    attributes: &RequestAttributes,
+    namespace: &str,
+) -> Result<Uri, http::Error> {
     if attributes.namespace.is_some() || !matches!(attributes.verb, "list" | "watch") {
         return Ok(uri.clone());
     }
@@ -254,7 +259,9 @@ fn confine(uri: &Uri, attributes: &RequestAttributes, namespace: &str) -> Result
     let group = uri.path().trim_end_matches(&attributes.resource);
     let confined = match &*attributes.resource {
         "nodes" | "ipaddresses" => return Ok(uri.clone()),
-        "servicecidrs" => format!("{group}servicecidrs?{query}&labelSelector={OWNER}%3D{namespace}"),
+        "servicecidrs" => {
+            format!("{group}servicecidrs?{query}&labelSelector={NAMESPACE_LABEL}%3D{namespace}")
+        }
         resource => format!("{group}namespaces/{namespace}/{resource}?{query}"),
     };
     Ok(confined.parse()?)

@@ -38,10 +38,10 @@ const NODE: &str = "node";
 /// failure.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// The time from the start of the fault until the benchmark changes the pods and Services.
-const LEAD: Duration = Duration::from_secs(1);
+const DELAY_BEFORE_CHANGES: Duration = Duration::from_secs(1);
 /// How long requests and process exits are still counted after both sides have recovered. A leader that has missed its renew deadline exits
 /// within this time.
-const TAIL: Duration = Duration::from_secs(4);
+const OBSERVATION_AFTER_RECOVERY: Duration = Duration::from_secs(4);
 
 /// A failure of the benchmark itself, rather than a result.
 #[derive(Debug, thiserror::Error)]
@@ -131,13 +131,13 @@ impl Matrix {
             upstream.injector.end_fault();
         };
         let changes = async {
-            sleep(LEAD).await;
+            sleep(DELAY_BEFORE_CHANGES).await;
             tokio::try_join!(ours.workload.change(&cell), upstream.workload.change(&cell))
         };
         // Both sides are observed for equally long, so that their requests can be compared.
         let observation = async {
             let ((), delays) = tokio::join!(fault, changes);
-            sleep(TAIL).await;
+            sleep(OBSERVATION_AFTER_RECOVERY).await;
             delays
         };
         let (our_delays, upstream_delays) = tokio::select! {

@@ -114,7 +114,7 @@ mod tests {
     #[case(measurement(Some(3000), 15, 1), &[])]
     #[case(measurement(Some(3001), 15, 1), &[Miss::Time])]
     #[case(measurement(None, 16, 2), &[Miss::Time, Miss::Requests, Miss::Exits])]
-    fn a_cell_misses_only_beyond_the_goal(#[case] ours: Measurement, #[case] misses: &[Miss]) {
+    fn misses_lists_only_the_limits_that_are_exceeded(#[case] ours: Measurement, #[case] misses: &[Miss]) {
         let cell = Cell::all().unwrap().remove(0);
         assert_eq!(Outcome { cell, ours, upstream: measurement(Some(2000), 10, 1) }.misses(), misses);
     }

@@ -11,7 +11,7 @@ use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use super::cell::Cell;
-use super::injector::{Injector, OWNER};
+use super::injector::{Injector, NAMESPACE_LABEL};
 use super::outcome::{Delays, Measurement};
 use super::{MatrixError, NODE, Program};
 use crate::measure::load::{LoadConnection, LoadRequest};
@@ -37,9 +37,9 @@ const ADDED: &str = "10.1.0.3";
 /// The address in the Endpoints that are mirrored.
 const MIRRORED: &str = "10.1.0.4";
 /// How long a start may take, and how long a change may stay unpublished after the fault.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// How often the process is checked, and restarted if it has exited.
-const SUPERVISION: Duration = Duration::from_millis(500);
+const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Side {
     pub(super) injector: Injector,
@@ -80,7 +80,7 @@ impl Side {
         let [slices, endpoints] = &workload.published;
         let expected = [(slices, LEAVING), (endpoints, LEAVING), (slices, MIRRORED)];
         let published = try_join_all(expected.map(|(resource, address)| resource.until_ready_in(address, 1)));
-        timeout(PATIENCE, published)
+        timeout(TIMEOUT, published)
             .await
             .map_err(|_| process.not_ready("it has not published its Services"))??;
         let manager = Manager { program: program.clone(), namespace, dir, process, exits: 0 };
@@ -111,7 +111,7 @@ impl Manager {
     /// Counts the exits of the process and restarts it. Returns only if a restart fails.
     pub(super) async fn supervise(&mut self) -> Result<Infallible, MatrixError> {
         loop {
-            sleep(SUPERVISION).await;
+            sleep(EXIT_CHECK_INTERVAL).await;
             if self.process.check_running().is_err() {
                 self.exits += 1;
                 self.process = spawn(&self.program, &self.namespace, &self.dir, self.exits)?;
@@ -159,7 +159,7 @@ impl Workload {
         self.send(Method::DELETE, "endpoints/mirrored", &json!({})).await?;
 
         let delay = async |published: &Published, address: &str, objects| {
-            let seen = timeout(cell.length() + PATIENCE, published.until_ready_in(address, objects)).await;
+            let seen = timeout(cell.length() + TIMEOUT, published.until_ready_in(address, objects)).await;
             seen.ok().transpose().map(|seen| seen.map(|seen| seen - changed))
         };
         let [slices, endpoints] = &self.published;
@@ -177,7 +177,7 @@ impl Workload {
     /// patches, and the requests of a leader whose Lease was changed or deleted.
     async fn provoke_other_requests(&mut self, cell: &Cell) -> Result<(), MatrixError> {
         self.send(Method::DELETE, "services/obsolete", &json!({})).await?;
-        let metadata = json!({"name": self.namespace, "labels": {OWNER: self.namespace}});
+        let metadata = json!({"name": self.namespace, "labels": {NAMESPACE_LABEL: self.namespace}});
         let range = json!({"metadata": metadata, "spec": {"cidrs": ["10.97.0.0/24"]}});
         self.admin.send(&LoadRequest::json(Method::POST, SERVICE_CIDRS, &range)).await?;
 

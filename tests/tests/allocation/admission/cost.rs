@@ -16,7 +16,7 @@ use super::*;
 const CLIENTS: usize = 32;
 
 /// Creates `count` Services from concurrent clients. Returns how long each create took.
-async fn timed(server: &Target, namespace: &str, clients: usize, count: usize) -> Vec<Duration> {
+async fn time_creates(server: &Target, namespace: &str, clients: usize, count: usize) -> Vec<Duration> {
     let body = json!({"metadata": {"generateName": "s"}, "spec": {"ports": [{"port": 80}]}});
     let all = (0..clients).map(async |_| {
         let (client, mut times) = (Client::new(server.clone()), Vec::new());
@@ -42,7 +42,7 @@ async fn prefill(server: &Target) {
     let parent = json!({"group": "example.com", "resource": "gateways", "name": "prefill"});
     join_all((0..CLIENTS).map(async |index| {
         let client = Client::new(server.clone());
-        for number in (index..scale("SCM_TEST_PREFILL", 30)).step_by(CLIENTS) {
+        for number in (index..size_from_env("SCM_TEST_PREFILL", 30)).step_by(CLIENTS) {
             let name = format!("10.96.{}.{}", number / 128, number % 128 * 2);
             let address = json!({"metadata": {"name": name}, "spec": {"parentRef": parent}});
             succeed(&client, "POST", IP_ADDRESSES, &address).await;
@@ -71,12 +71,12 @@ async fn start_control() -> RealServer {
 /// Prints the median times of a create. The three setups are measured alternately, so that a change in the machine's load affects them
 /// alike.
 async fn compare(case: &str, control: &Target, ours: &Target, namespace: &str) {
-    let sides = [(control, "default"), (control, "no-op"), (ours, namespace)];
+    let setups = [(control, "default"), (control, "no-op"), (ours, namespace)];
     for (clients, count) in [(1, 10), (CLIENTS, 2 * CLIENTS)] {
-        let mut times = sides.map(|_| Vec::new());
-        for _ in 0..scale("SCM_TEST_SAMPLES", 1) {
-            for ((server, namespace), times) in sides.into_iter().zip(&mut times) {
-                times.extend(timed(server, namespace, clients, count).await);
+        let mut times = setups.map(|_| Vec::new());
+        for _ in 0..size_from_env("SCM_TEST_SAMPLES", 1) {
+            for ((server, namespace), times) in setups.into_iter().zip(&mut times) {
+                times.extend(time_creates(server, namespace, clients, count).await);
             }
         }
         let [bare, no_op, ours] = times.map(median);
@@ -117,7 +117,7 @@ async fn generated_names_are_admitted_from_a_cluster_wide_pool() {
 
 /// Returns how many reads the server has served for the resources that the webhook's decisions depend on. The count includes a few reads by
 /// kube-apiserver itself.
-async fn reads(cluster: &Cluster) -> u32 {
+async fn count_reads(cluster: &Cluster) -> u32 {
     let metrics = succeed(&cluster.server.client, "GET", "/metrics", &Value::Null).await;
     let has = |line: &str, label: &str, values: &[&str]| {
         values.iter().any(|value| line.contains(&format!(",{label}=\"{value}\"")))
@@ -139,12 +139,12 @@ async fn a_fallback_from_a_full_pool_takes_at_most_two_reads() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
     cluster.team("full", json!({"addresses": ["10.96.16.0/24"], "fallback": "Allowed"})).await;
     cluster.synced().await;
-    timed(&cluster.server.target, "full", 8, 256).await;
+    time_creates(&cluster.server.target, "full", 8, 256).await;
 
-    let before = reads(&cluster).await;
+    let before = count_reads(&cluster).await;
     assert!(before > 0, "the server's metrics count no reads");
-    let time = median(timed(&cluster.server.target, "full", 1, CREATES.into()).await);
-    let average = f64::from(reads(&cluster).await - before) / f64::from(CREATES);
+    let time = median(time_creates(&cluster.server.target, "full", 1, CREATES.into()).await);
+    let average = f64::from(count_reads(&cluster).await - before) / f64::from(CREATES);
     println!("a fallback from a full /24 pool: {average:.1} reads, {time:.1?}");
     let outside =
         addresses_in(&cluster, "full").await.into_iter().filter(|address| address.octets()[2] != 16);

@@ -7,7 +7,7 @@ use super::*;
 const NAMESPACE: &str = "odd";
 
 /// Returns the unusual Services. Each entry has the name of a Service, and the subresource and merge patch that make it unusual.
-fn oddities() -> Vec<(&'static str, &'static str, Value)> {
+fn unusual_services() -> Vec<(&'static str, &'static str, Value)> {
     let deep = (0..200).fold(json!({}), |inner, _| json!({"f:a": inner}));
     let entry = json!({"manager": "deep", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": deep});
     vec![
@@ -45,12 +45,12 @@ async fn ingress_of(cluster: &Cluster, name: &str) -> String {
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn every_component_reads_what_kube_apiserver_stores() {
+async fn every_component_decodes_unusual_objects_that_kube_apiserver_stores() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     namespace(&cluster.server.client, NAMESPACE, NAMESPACE).await;
-    for (name, subresource, oddity) in oddities() {
+    for (name, subresource, unusual_patch) in unusual_services() {
         cluster.create(NAMESPACE, name, &json!({})).await;
-        let (code, text) = patch(&cluster, name, subresource, &oddity).await;
+        let (code, text) = patch(&cluster, name, subresource, &unusual_patch).await;
         assert_eq!(code, 200, "{text}");
     }
     pool_rules_apply_and_ports_are_recorded(&cluster).await;
@@ -67,7 +67,7 @@ async fn pool_rules_apply_and_ports_are_recorded(cluster: &Cluster) {
     let ledger = cluster.ledger(&[]).await;
     cluster.synced().await;
     cluster.rejects("default", "thief", &node_port(30409), "reserved for Service odd/later").await;
-    for ((name, ..), port) in oddities().into_iter().zip(30400..) {
+    for ((name, ..), port) in unusual_services().into_iter().zip(30400..) {
         let (code, text) = patch(cluster, name, "", &json!({"spec": node_port(30420)})).await;
         assert!(code == 403 && text.contains("ServicePool odd"), "{name}: {text}");
         let (code, text) = patch(cluster, name, "", &json!({"spec": node_port(port)})).await;
@@ -93,7 +93,7 @@ async fn load_balancer_addresses_keep_one_owner(cluster: &Cluster) {
     let flags = ["run", "--controllers=load-balancer-controller", "--leader-elect=false"];
     let controller = cluster.spawn(Account::LoadBalancer, &flags).await;
     let mut addresses = Vec::new();
-    for (name, ..) in oddities() {
+    for (name, ..) in unusual_services() {
         let (code, text) = patch(cluster, name, "", &json!({"spec": {"type": "LoadBalancer"}})).await;
         assert_eq!(code, 200, "{name}: {text}");
         addresses.push(ingress_of(cluster, name).await);

@@ -24,11 +24,11 @@ use super::*;
 
 const TEAMS: [&str; 3] = ["red", "green", "blue"];
 /// The number of operations on one set of pools and ranges.
-const ROUND: usize = 75;
+const OPERATIONS_PER_ROUND: usize = 75;
 /// The number of slots. A slot is a block of 32 values of each kind, which one round uses at a time. There are more slots than concurrent
 /// rounds, so that the claims in a slot expire before another round reuses it.
 const SLOTS: u16 = 49;
-const CONCURRENT: usize = 36;
+const CONCURRENT_ROUNDS: usize = 36;
 /// These CIDRs are so large that a round practically never gets an address of another round by chance.
 const WIDE_CIDRS: [&str; 2] = ["10.0.0.0/8", "fd00:96::/80"];
 const FIRST_PORT: u16 = 30_096;
@@ -36,7 +36,7 @@ const FIRST_PORT: u16 = 30_096;
 const PAUSES_MS: [u64; 5] = [1100, 4000, 1000, 2000, 4000];
 /// If the webhook has not seen how a request ended, it avoids that request's values for this long, even if it then has to use the lower
 /// band.
-const OVERDUE: Duration = Duration::from_secs(70);
+const UNKNOWN_OUTCOME_HOLD: Duration = Duration::from_secs(70);
 /// At most one in this many operations may fail because kube-apiserver leaked a value. A default run tolerates one such failure.
 const OPERATIONS_PER_LEAK: usize = 2000;
 /// A phrase of each rejection that the operations can provoke. The two servers have different status codes for some of these rejections.
@@ -102,7 +102,7 @@ struct Round {
     /// The path of the last Service that had each value.
     owners: BTreeMap<pools::Value, String>,
     /// When kube-apiserver last rejected a request for this slot that the webhook had admitted.
-    abandoned: Option<Instant>,
+    last_late_rejection: Option<Instant>,
 }
 
 impl Round {
@@ -127,7 +127,7 @@ impl Round {
         self.stored.insert(define(&self.real, kind, name, spec).await);
     }
 
-    async fn define_policy(&mut self, alone: bool) {
+    async fn define_policy(&mut self, runs_alone: bool) {
         for index in 0..3 {
             let (first, kinds): (u16, u8) = (self.pick(&[0, 8, 16, 24]), self.rng.random_range(1..8));
             let mut spec = json!({
@@ -155,7 +155,7 @@ impl Round {
                 1 => spec["serviceSelector"] = json!({"matchLabels": {"tier": "gold"}}),
                 _ => spec["namespaceSelector"] = json!({"matchLabels": {"team": self.pick(&TEAMS)}}),
             }
-            if !alone {
+            if !runs_alone {
                 spec["serviceSelector"]["matchLabels"]["round"] = json!(self.number.to_string());
             }
             let name = format!("p{}-{index}", self.number);
@@ -181,10 +181,10 @@ impl Round {
             serde_json::from_value(service["metadata"]["labels"].clone()).unwrap();
         let membership = pools.membership(&labels, &[("team".to_owned(), team.to_owned())].into());
         let origin = |value: pools::Value| {
-            let own = pools.names().find(|(id, name)| {
+            let member_pool = pools.names().find(|(id, name)| {
                 membership.pool(value.kind()) == Some(*id) && pools.pool_of(value) == Some(*name)
             });
-            let cools = |name: &str| {
+            let has_cool_down = |name: &str| {
                 self.pools.iter().any(|pool| {
                     pool.metadata.name.as_deref() == Some(name) && pool.spec.cool_down_seconds > 0
                 })
@@ -194,10 +194,10 @@ impl Round {
                 pools::Value::Address(IpAddr::V4(address)) => address.octets()[3].into(),
                 pools::Value::Address(IpAddr::V6(address)) => address.segments()[7],
             };
-            match own {
+            match member_pool {
                 _ if pools.reserved_for(value).is_some() => Origin::Reservation,
                 Some((_, name))
-                    if cools(name) && self.owners.get(&value).is_some_and(|owner| owner == path) =>
+                    if has_cool_down(name) && self.owners.get(&value).is_some_and(|owner| owner == path) =>
                 {
                     Origin::Previous
                 }
@@ -214,11 +214,11 @@ impl Round {
         let (Ok(real), Ok(lab)) = (real, lab) else {
             return real == lab && matches!(real, Err(Cause::Known(_)));
         };
-        let overdue = self.abandoned.is_some_and(|at| at.elapsed() < OVERDUE);
+        let may_avoid_values = self.last_late_rejection.is_some_and(|at| at.elapsed() < UNKNOWN_OUTCOME_HOLD);
         real.len() == lab.len()
             && real.iter().zip(lab).all(|pair| match pair {
                 (Origin::Pool { name, upper_band: false }, Origin::Pool { name: expected, .. })
-                    if overdue =>
+                    if may_avoid_values =>
                 {
                     name == expected
                 }
@@ -311,8 +311,8 @@ impl Round {
             |origin: &Origin| matches!(origin, Origin::Pool { upper_band: true, .. } | Origin::Previous);
         if expected.iter().flatten().any(may_be_held) {
             for pause in PAUSES_MS {
-                let (_, shown) = self.real.call(method, &dry_run, &body).await.unwrap();
-                if self.agree(&self.outcome(&path, &shown), &expected) {
+                let (_, dry_run_response) = self.real.call(method, &dry_run, &body).await.unwrap();
+                if self.agree(&self.outcome(&path, &dry_run_response), &expected) {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -323,8 +323,8 @@ impl Round {
         let report = |on_lab: &Value| Disagreement {
             report: format!(
                 "{method} {path} {body}\nkube-apiserver: {actual:?} {}\nlab: {expected:?} {}",
-                brief(&on_real),
-                brief(on_lab)
+                spec_or_message(&on_real),
+                spec_or_message(on_lab)
             ),
             allocated: rejected_as_allocated(&on_real),
         };
@@ -341,7 +341,7 @@ impl Round {
             }
             self.owners.extend(values(&on_real).into_iter().map(|value| (value, path.clone())));
         } else if on_real["code"] == 422 {
-            self.abandoned = Some(Instant::now());
+            self.last_late_rejection = Some(Instant::now());
         }
         Ok(actual.is_ok())
     }
@@ -375,7 +375,7 @@ impl Round {
 
     /// Runs to the end or to the first disagreement, then deletes the round's objects.
     async fn run(&mut self, tally: &RefCell<Tally>) {
-        for _ in 0..ROUND {
+        for _ in 0..OPERATIONS_PER_ROUND {
             match self.step().await {
                 Ok(true) => tally.borrow_mut().accepted += 1,
                 Ok(false) => tally.borrow_mut().rejected += 1,
@@ -425,7 +425,7 @@ fn rejected_as_allocated(status: &Value) -> Option<pools::Value> {
 }
 
 #[test]
-fn only_a_rejection_as_already_allocated_names_a_leak() {
+fn rejected_as_allocated_parses_only_already_allocated_errors() {
     let value =
         |message: &str| rejected_as_allocated(&json!({"message": message})).map(|value| value.to_string());
     let port = "spec.ports[0].nodePort: Invalid value: 30100: provided port is already allocated";
@@ -435,7 +435,7 @@ fn only_a_rejection_as_already_allocated_names_a_leak() {
 }
 
 /// The spec of a Service, or the message of a rejection.
-fn brief(response: &Value) -> &Value {
+fn spec_or_message(response: &Value) -> &Value {
     response.get("spec").unwrap_or(&response["message"])
 }
 
@@ -457,16 +457,18 @@ async fn the_lab_and_kube_apiserver_agree() {
     for team in TEAMS {
         tokio::join!(namespace(real, team, team), namespace(lab, team, team));
     }
-    let (seed, rounds) =
-        (scale("SCM_TEST_SEED", 1) as u64, scale("SCM_TEST_OPERATIONS", 375).div_ceil(ROUND));
-    let alone = rounds.div_ceil(200);
+    let (seed, rounds) = (
+        size_from_env("SCM_TEST_SEED", 1) as u64,
+        size_from_env("SCM_TEST_OPERATIONS", 375).div_ceil(OPERATIONS_PER_ROUND),
+    );
+    let sequential_rounds = rounds.div_ceil(200);
     let (tally, slots) = (
         RefCell::new(Tally::default()),
         RefCell::new((0..SLOTS).map(|slot| (slot, None)).collect::<VecDeque<_>>()),
     );
-    let marker = tokio::sync::Mutex::new(());
-    let play = async |number: usize| {
-        let (slot, abandoned) = slots.borrow_mut().pop_front().unwrap();
+    let sync_lock = tokio::sync::Mutex::new(());
+    let run_round = async |number: usize| {
+        let (slot, last_late_rejection) = slots.borrow_mut().pop_front().unwrap();
         let mut round = Round {
             real: cluster.client(),
             lab: Client::new(lab.target().clone()),
@@ -476,25 +478,32 @@ async fn the_lab_and_kube_apiserver_agree() {
             pools: Vec::new(),
             stored: BTreeSet::new(),
             owners: BTreeMap::new(),
-            abandoned,
+            last_late_rejection,
         };
-        round.define_policy(number < alone).await;
-        let turn = marker.lock().await;
+        round.define_policy(number < sequential_rounds).await;
+        let guard = sync_lock.lock().await;
         cluster.synced().await;
-        drop(turn);
+        drop(guard);
         round.run(&tally).await;
-        slots.borrow_mut().push_back((slot, round.abandoned));
+        slots.borrow_mut().push_back((slot, round.last_late_rejection));
     };
-    for number in 0..alone {
-        play(number).await;
+    for number in 0..sequential_rounds {
+        run_round(number).await;
     }
     // With every block in a lower band, no round gets the ports of another round by chance.
     let blocks = with(span(FIRST_PORT, FIRST_PORT + 32 * SLOTS - 1), &json!({"lowerBand": 32 * SLOTS}));
     for client in [real, lab] {
         define(client, "NodePortRange", "blocks", blocks.clone()).await;
     }
-    futures::stream::iter(alone..rounds).map(&play).buffer_unordered(CONCURRENT).count().await;
+    futures::stream::iter(sequential_rounds..rounds)
+        .map(&run_round)
+        .buffer_unordered(CONCURRENT_ROUNDS)
+        .count()
+        .await;
     let tally = tally.borrow();
     assert!(tally.accepted > 0 && tally.rejected > 0 && tally.disagreements == 0, "{tally:?}");
-    assert!(tally.failed_on_leaks <= (rounds * ROUND).div_ceil(OPERATIONS_PER_LEAK), "{tally:?}");
+    assert!(
+        tally.failed_on_leaks <= (rounds * OPERATIONS_PER_ROUND).div_ceil(OPERATIONS_PER_LEAK),
+        "{tally:?}"
+    );
 }

@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};
 use tokio::time::sleep;
 
-use super::other_webhooks::{EARLIER, LATER, OtherWebhooks, VALIDATING, instructing};
+use super::other_webhooks::{EARLIER, LATER, OtherWebhooks, VALIDATING, with_instructions};
 use super::*;
 
 const FLOW_CONTROL: &str = include_str!("../../../../manifests/webhook/flow-control.yaml");
@@ -24,10 +24,14 @@ async fn requests_that_kube_apiserver_would_accept_succeed() {
     let others = OtherWebhooks::install(&cluster).await;
     let scenarios: [(&str, LocalBoxFuture<'_, ()>); 10] = [
         ("mutating webhooks", other_mutating_webhooks_run_in_either_order(&cluster).boxed_local()),
-        ("doomed request", a_doomed_request_does_not_fill_a_pool(&cluster, &others).boxed_local()),
+        (
+            "doomed request",
+            a_request_that_is_later_denied_does_not_fill_a_pool(&cluster, &others).boxed_local(),
+        ),
         (
             "slow requests",
-            the_lower_band_precedes_the_values_of_slow_requests(&cluster, &others).boxed_local(),
+            the_lower_band_is_preferred_to_values_that_slow_requests_may_hold(&cluster, &others)
+                .boxed_local(),
         ),
         ("racing creates", the_slower_of_two_upserts_becomes_an_update(&cluster, &others).boxed_local()),
         ("relabelling", relabelling_into_another_pool_warns(&cluster).boxed_local()),
@@ -35,7 +39,7 @@ async fn requests_that_kube_apiserver_would_accept_succeed() {
         ("log", each_decision_is_logged(&cluster).boxed_local()),
         ("flow control", callers_cannot_take_the_seats_that_the_webhook_needs(&cluster).boxed_local()),
         ("lagging cache", a_lagging_cache_does_not_fill_a_pool(&cluster).boxed_local()),
-        ("namespace", a_pod_serves_in_its_own_namespace(&cluster).boxed_local()),
+        ("namespace", a_replica_in_a_pod_uses_the_namespace_of_its_service_account(&cluster).boxed_local()),
     ];
     let mut failed = Vec::new();
     for (name, scenario) in scenarios {
@@ -87,7 +91,7 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
     for webhook in [EARLIER, LATER] {
         for (index, (spec, change, address, port)) in cases.iter().enumerate() {
             let name = format!("{webhook}-{index}");
-            let body = instructing(labelled(service(&name, spec), "one"), webhook, change);
+            let body = with_instructions(labelled(service(&name, spec), "one"), webhook, change);
             for query in ["?dryRun=All", ""] {
                 let mut stored = succeed(client, "POST", &format!("{path}{query}"), &body).await;
                 let node_port = stored["spec"]["ports"][0]["nodePort"].take().to_string();
@@ -104,22 +108,23 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
     // The last value of a pool is chosen again, although the first invocation of our webhook for this request claimed it.
     let mut body = labelled(service("", &node_port(0)), "last");
     body["metadata"]["generateName"] = json!("last-");
-    let body = instructing(body, LATER, &set("/metadata/labels/seen", "yes"));
+    let body = with_instructions(body, LATER, &set("/metadata/labels/seen", "yes"));
     let spec = succeed(client, "POST", &path, &body).await["spec"].take();
     assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.52.7", 30010));
 
     succeed(client, "POST", &path, &labelled(service("updated", &plain), "one")).await;
-    let update = instructing(json!({"spec": {"type": "NodePort"}}), LATER, &internal);
+    let update = with_instructions(json!({"spec": {"type": "NodePort"}}), LATER, &internal);
     let stored = succeed(client, "PATCH", &format!("{path}/updated"), &update).await;
     assert!(stored["spec"]["ports"][0]["nodePort"].is_null(), "{stored}");
     assert_eq!(stored["status"], json!({"loadBalancer": {}}));
 }
 
-async fn a_doomed_request_does_not_fill_a_pool(cluster: &Cluster, others: &OtherWebhooks) {
+async fn a_request_that_is_later_denied_does_not_fill_a_pool(cluster: &Cluster, others: &OtherWebhooks) {
     cluster.team("doomed", json!({"addresses": ["10.96.53.7/32"], "fallback": "Allowed"})).await;
     cluster.synced().await;
     let (client, path) = (cluster.client(), services("doomed"));
-    let bad = instructing(service("bad", &node_port(0)), VALIDATING, &json!({"hold": true, "deny": true}));
+    let bad =
+        with_instructions(service("bad", &node_port(0)), VALIDATING, &json!({"hold": true, "deny": true}));
     let good = others.release_during("bad", async { cluster.create("doomed", "good", &json!({})).await });
     let (bad, good) = others.holding("bad", send(&client, "POST", &path, &bad), good).await;
     assert_eq!((bad.code, address_of(&good)), (400, "10.96.53.7"));
@@ -127,7 +132,10 @@ async fn a_doomed_request_does_not_fill_a_pool(cluster: &Cluster, others: &Other
 
 /// kube-apiserver allocates after the mutating webhooks and before the validating webhooks. No watch shows an address until it is
 /// allocated, and no watch shows a node port until the Service is stored.
-async fn the_lower_band_precedes_the_values_of_slow_requests(cluster: &Cluster, others: &OtherWebhooks) {
+async fn the_lower_band_is_preferred_to_values_that_slow_requests_may_hold(
+    cluster: &Cluster,
+    others: &OtherWebhooks,
+) {
     cluster
         .team("slow-port", json!({"nodePorts": [span(30020, 30023)], "lowerBand": {"nodePorts": 3}}))
         .await;
@@ -137,7 +145,7 @@ async fn the_lower_band_precedes_the_values_of_slow_requests(cluster: &Cluster, 
     cluster.synced().await;
     let race = async |name: &str, webhook: &str| {
         let (client, path) = (cluster.client(), services(name));
-        let slow = instructing(service(name, &node_port(0)), webhook, &json!({"hold": true}));
+        let slow = with_instructions(service(name, &node_port(0)), webhook, &json!({"hold": true}));
         let next = async {
             // Wait until the slow request's claim, which lasts five seconds, has expired.
             sleep(Duration::from_millis(5200)).await;
@@ -156,16 +164,16 @@ async fn the_lower_band_precedes_the_values_of_slow_requests(cluster: &Cluster, 
 async fn the_slower_of_two_upserts_becomes_an_update(cluster: &Cluster, others: &OtherWebhooks) {
     let reserved = [("put", "10.96.55.1"), ("twin", "10.96.55.2")]
         .map(|(name, address)| json!({"namespace": "race", "name": name, "address": address}));
-    let open = json!({"type": "NodePort", "ports": [{"port": 80}]});
+    let node_port_spec = json!({"type": "NodePort", "ports": [{"port": 80}]});
     let spec =
         json!({"addresses": ["10.96.55.0/30"], "nodePorts": [span(30030, 30033)], "reservations": reserved});
     cluster.team("race", spec).await;
     cluster.synced().await;
     for (name, method) in [("apply", "PATCH"), ("put", "PUT")] {
         let path = |manager: &str| format!("{}/{name}?fieldManager={manager}", services("race"));
-        let (client, body) = (cluster.client(), service(name, &open));
+        let (client, body) = (cluster.client(), service(name, &node_port_spec));
         let (held, paths) =
-            (instructing(body.clone(), EARLIER, &json!({"hold": true})), [path("a"), path("b")]);
+            (with_instructions(body.clone(), EARLIER, &json!({"hold": true})), [path("a"), path("b")]);
         let (slower, faster) = others
             .holding(
                 name,
@@ -178,17 +186,17 @@ async fn the_slower_of_two_upserts_becomes_an_update(cluster: &Cluster, others: 
     }
 
     // Neither request is stored when the webhook sees the second request, and both requests are entitled to the reserved address.
-    let (client, body) = (cluster.client(), service("twin", &open));
+    let (client, body) = (cluster.client(), service("twin", &node_port_spec));
     let path = format!("{}/twin?fieldManager=a", services("race"));
-    let held = instructing(body.clone(), LATER, &json!({"hold": true}));
+    let held = with_instructions(body.clone(), LATER, &json!({"hold": true}));
     let second = others.release_during("twin", send(&cluster.server.client, "PATCH", &path, &body));
     let (first, second) = others.holding("twin", send(&client, "PATCH", &path, &held), second).await;
     assert_eq!((first.code, second.code), (201, 200), "{} {}", first.json(), second.json());
 
     // kube-apiserver leaks the values that it allocated for the slower requests. None of those values belong to the pool, so a fourth
     // Service still fits.
-    cluster.create("race", "fourth", &open).await;
-    let again = cluster.post("race", "fourth", &open).await;
+    cluster.create("race", "fourth", &node_port_spec).await;
+    let again = cluster.post("race", "fourth", &node_port_spec).await;
     assert_eq!((again.code, &again.json()["reason"]), (409, &json!("AlreadyExists")));
 }
 
@@ -345,17 +353,18 @@ async fn server_certificates(cluster: &Cluster) -> String {
 
 /// The replica runs as it would in a pod: in its own mount namespace, with a service account's files at the path where a kubelet mounts
 /// them.
-async fn a_pod_serves_in_its_own_namespace(cluster: &Cluster) {
+async fn a_replica_in_a_pod_uses_the_namespace_of_its_service_account(cluster: &Cluster) {
     let (client, target) = (&cluster.server.client, &cluster.server.target);
     cluster.team("netplane", json!({"addresses": ["10.96.60.7/32"]})).await;
-    let front = service("service-webhook", &json!({"type": "ExternalName", "externalName": "127.0.0.1"}));
-    succeed(client, "POST", &services("netplane"), &front).await;
-    let front = json!({"namespace": "netplane", "name": "service-webhook", "port": cluster.port});
+    let webhook_service =
+        service("service-webhook", &json!({"type": "ExternalName", "externalName": "127.0.0.1"}));
+    succeed(client, "POST", &services("netplane"), &webhook_service).await;
+    let webhook_service = json!({"namespace": "netplane", "name": "service-webhook", "port": cluster.port});
     for path in cluster.configure(&json!({})).await {
         let mut configuration = succeed(client, "GET", &path, &Value::Null).await;
         for webhook in configuration["webhooks"].as_array_mut().unwrap() {
             let service = &mut webhook["clientConfig"]["service"];
-            *service = with(service.take(), &front);
+            *service = with(service.take(), &webhook_service);
         }
         succeed(client, "PATCH", &path, &json!({"webhooks": configuration["webhooks"]})).await;
     }

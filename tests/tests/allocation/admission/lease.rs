@@ -97,7 +97,7 @@ async fn a_service_does_not_get_its_earlier_address_while_another_update_holds_i
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn a_lease_that_is_full_of_obsolete_claims_takes_new_ones() {
+async fn a_new_claim_is_written_when_the_lease_is_full_of_obsolete_claims() {
     let cluster = start().await;
     let client = &cluster.server.client;
     let obsolete = "claims.service-control-plane.io/dead-1";

@@ -61,8 +61,11 @@ async fn remove_addresses_that_the_server_recreated(client: &Client) {
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_value() {
-    let (creates, restarts, replicas) =
-        (scale("SCM_TEST_CREATES", 100), scale("SCM_TEST_RESTARTS", 1), scale("SCM_TEST_REPLICAS", 2));
+    let (creates, restarts, replicas) = (
+        size_from_env("SCM_TEST_CREATES", 100),
+        size_from_env("SCM_TEST_RESTARTS", 1),
+        size_from_env("SCM_TEST_REPLICAS", 2),
+    );
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 0).await;
     cluster.team("load", json!({"addresses": ["10.96.16.0/24"], "nodePorts": [span(31000, 31099)]})).await;
     join_all((0..replicas).map(|_| cluster.add_replica())).await;
@@ -110,12 +113,12 @@ async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_v
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn a_request_that_outlives_its_claim_causes_no_collision() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
-    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let unresponsive_webhook = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let configuration = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration", "metadata": {"name": "slow"},
         "webhooks": [{
             "name": "slow.example.com", "admissionReviewVersions": ["v1"], "sideEffects": "None", "failurePolicy": "Ignore",
-            "clientConfig": {"url": format!("https://{}", silent.local_addr().unwrap())},
+            "clientConfig": {"url": format!("https://{}", unresponsive_webhook.local_addr().unwrap())},
             "objectSelector": {"matchLabels": {"slow": "true"}},
             "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["services"]}],
         }],
@@ -134,7 +137,10 @@ async fn a_request_that_outlives_its_claim_causes_no_collision() {
     let (mut slow, path) = (service("slow", &json!({"type": "NodePort", "ports": ports})), services("red"));
     slow["metadata"]["labels"] = json!({"slow": "true"});
     let others = async {
-        let _held = tokio::time::timeout(Duration::from_mins(1), silent.accept()).await.unwrap().unwrap();
+        let _held = tokio::time::timeout(Duration::from_mins(1), unresponsive_webhook.accept())
+            .await
+            .unwrap()
+            .unwrap();
         // Wait until the slow request's claim, which lasts five seconds, has expired.
         tokio::time::sleep(Duration::from_millis(5200)).await;
         for number in 0..40 {

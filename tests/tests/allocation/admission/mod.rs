@@ -46,7 +46,7 @@ const PORTS: &str = "30000-32767";
 const WEBHOOK: [&str; 3] = ["webhook", "--webhook-port=0", "--shutdown-delay-duration=3s"];
 
 /// Returns a size parameter of a test, which an environment variable can raise for a long run.
-fn scale(variable: &str, default: usize) -> usize {
+fn size_from_env(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |text| text.parse().expect(variable))
 }
 

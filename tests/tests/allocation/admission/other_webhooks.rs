@@ -79,21 +79,20 @@ impl OtherWebhooks {
 
     async fn review(self, webhook: &'static str, request: Value) -> Value {
         let metadata = &request["object"]["metadata"];
-        let orders: Value =
+        let instructions: Value =
             serde_json::from_str(metadata["annotations"][webhook].as_str().unwrap_or("{}")).unwrap();
         let name = metadata["name"].as_str().unwrap_or_default();
         let holds_update =
-            orders["holdUpdate"].as_u64().is_some_and(|limit| self.count_attempt(name) <= limit);
-        if holds_update || (orders["hold"] == true && request["operation"] == "CREATE") {
+            instructions["holdUpdate"].as_u64().is_some_and(|limit| self.count_attempt(name) <= limit);
+        if holds_update || (instructions["hold"] == true && request["operation"] == "CREATE") {
             self.held.lock().insert(name.to_owned(), request.clone());
             while self.held.lock().contains_key(name) {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         }
-        let mut response = json!({"allowed": orders["deny"] != true});
-        if orders["patch"].is_array() {
-            let patch =
-                json!({"patchType": "JSONPatch", "patch": STANDARD.encode(orders["patch"].to_string())});
+        let mut response = json!({"allowed": instructions["deny"] != true});
+        if instructions["patch"].is_array() {
+            let patch = json!({"patchType": "JSONPatch", "patch": STANDARD.encode(instructions["patch"].to_string())});
             response = with(response, &patch);
         }
         response
@@ -101,7 +100,7 @@ impl OtherWebhooks {
 }
 
 /// Adds the instructions for one webhook to a Service.
-pub(super) fn instructing(mut service: Value, webhook: &str, orders: &Value) -> Value {
-    service["metadata"]["annotations"][webhook] = orders.to_string().into();
+pub(super) fn with_instructions(mut service: Value, webhook: &str, instructions: &Value) -> Value {
+    service["metadata"]["annotations"][webhook] = instructions.to_string().into();
     service
 }

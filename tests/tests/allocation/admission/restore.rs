@@ -12,28 +12,28 @@ async fn the_ledger_and_the_webhook_follow_a_restore() {
     cluster.team("shop", json!({"nodePorts": [span(31000, 31001)]})).await;
     cluster.synced().await;
     cluster.create("shop", "old", &node_port(31000)).await;
-    recorded(&cluster, &[("31000", "old")]).await;
+    until_node_ports_are(&cluster, &[("31000", "old")]).await;
     cluster.server.snapshot().await.unwrap();
     let (client, path) = (cluster.client(), services("shop"));
     succeed(&client, "PATCH", &format!("{path}/old"), &json!({"spec": node_port(31001)})).await;
-    recorded(&cluster, &[("31001", "old")]).await;
+    until_node_ports_are(&cluster, &[("31001", "old")]).await;
 
     cluster.server.restore().await.unwrap();
     eventually("the choice of the port that is free again", async || {
         let dry_run = format!("{path}?dryRun=All");
-        let (_, shown) = client.call("POST", &dry_run, &service("new", &node_port(0))).await.unwrap();
-        (shown["spec"]["ports"][0]["nodePort"] == 31001).then_some(())
+        let (_, response) = client.call("POST", &dry_run, &service("new", &node_port(0))).await.unwrap();
+        (response["spec"]["ports"][0]["nodePort"] == 31001).then_some(())
     })
     .await;
     assert_eq!(port_of(&cluster.create("shop", "new", &node_port(0)).await), 31001);
-    recorded(&cluster, &[("31000", "old"), ("31001", "new")]).await;
+    until_node_ports_are(&cluster, &[("31000", "old"), ("31001", "new")]).await;
     for process in [&ledger, &cluster.remove_replica()] {
         eventually("the warning", async || process.output().contains(WARNING).then_some(())).await;
     }
 }
 
 /// Waits until there are exactly these NodePorts, with these parents.
-async fn recorded(cluster: &Cluster, expected: &[(&str, &str)]) {
+async fn until_node_ports_are(cluster: &Cluster, expected: &[(&str, &str)]) {
     let matches = |list: &Value| {
         let ports = list["items"].as_array().into_iter().flatten();
         let ports = ports.map(|port| json!([port["metadata"]["name"], port["spec"]["parentRef"]["name"]]));

@@ -13,23 +13,23 @@ const STRICT: &str = include_str!("../../../../manifests/webhook-strict/strict.y
 async fn pools_and_ranges_are_enforced_and_audited() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     let ledger = cluster.ledger(&["--protect-addresses"]).await;
-    reservations_bind_everyone_and_survive_recreation(&cluster).await;
+    reservations_apply_to_all_services_and_survive_recreation(&cluster).await;
     define_reservations(&cluster.server.client).await;
     cluster.synced().await;
     a_reservation_survives_edits(&cluster.server.client).await;
     ignored_reservations_are_reported(&cluster.server.client).await;
     a_non_canonical_address_is_reported(&cluster).await;
-    port_ranges_bind_everyone(&cluster).await;
-    cool_down_returns_each_port(&cluster).await;
-    rejected_creates_use_nothing(&cluster).await;
+    port_ranges_apply_to_all_services(&cluster).await;
+    a_recreated_service_regains_its_ports_during_the_cool_down(&cluster).await;
+    rejected_creates_do_not_use_up_a_pool(&cluster).await;
     new_namespaces_get_their_pool(&cluster).await;
-    a_cleared_bundle_is_restored(&cluster).await;
+    a_cleared_ca_bundle_is_restored(&cluster).await;
     team_pools_nest_in_a_cluster_pool(&cluster).await;
     dry_runs_pass_with_several_service_cidrs(&cluster).await;
     cluster.remove_replica().kill().await.unwrap();
     violations_are_reported(&cluster, &ledger).await;
     system_services_and_metadata_do_not_wait_for_the_webhook(&cluster).await;
-    strict_mode_admits_only_what_allocates_nothing(&cluster).await;
+    strict_mode_without_replicas_rejects_requests_that_allocate(&cluster).await;
 
     // No finalizer blocks the deletion of a range once the ledger is gone.
     ledger.kill().await.unwrap();
@@ -38,10 +38,12 @@ async fn pools_and_ranges_are_enforced_and_audited() {
     assert_eq!(cluster.server.client.get(&range).await.unwrap().0, 404);
 }
 
-async fn reservations_bind_everyone_and_survive_recreation(cluster: &Cluster) {
-    let till = json!({"namespace": "shop", "name": "till"});
-    let reservations =
-        [with(json!({"address": "10.96.30.5"}), &till), with(json!({"nodePort": 32105}), &till)];
+async fn reservations_apply_to_all_services_and_survive_recreation(cluster: &Cluster) {
+    let reservation_owner = json!({"namespace": "shop", "name": "till"});
+    let reservations = [
+        with(json!({"address": "10.96.30.5"}), &reservation_owner),
+        with(json!({"nodePort": 32105}), &reservation_owner),
+    ];
     cluster.team("shop", json!({"addresses": ["10.96.30.0/27", "fd00:96::3000/120"], "nodePorts": [span(32100, 32109)], "reservations": reservations})).await;
     cluster.synced().await;
     for spec in [json!({"clusterIP": "10.96.30.5"}), node_port(32105)] {
@@ -166,7 +168,7 @@ async fn a_non_canonical_address_is_reported(cluster: &Cluster) {
     cluster.delete("spelling", "web").await;
 }
 
-async fn port_ranges_bind_everyone(cluster: &Cluster) {
+async fn port_ranges_apply_to_all_services(cluster: &Cluster) {
     let client = &cluster.server.client;
     let parent = json!({"group": "example.com", "resource": "gateways", "namespace": "a", "name": "b"});
     define(client, "NodePort", "30003", json!({"parentRef": parent, "protocols": ["TCP"]})).await;
@@ -186,7 +188,7 @@ async fn port_ranges_bind_everyone(cluster: &Cluster) {
     }
 }
 
-async fn cool_down_returns_each_port(cluster: &Cluster) {
+async fn a_recreated_service_regains_its_ports_during_the_cool_down(cluster: &Cluster) {
     cluster.team("cool", json!({"addresses": ["10.96.31.0/24"], "nodePorts": [span(32200, 32299)], "coolDownSeconds": 600})).await;
     cluster.synced().await;
     let web = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"name": "http", "port": 80}, {"name": "https", "port": 443}]});
@@ -236,7 +238,7 @@ async fn dry_runs_pass_with_several_service_cidrs(cluster: &Cluster) {
     assert_eq!(client.call("POST", &dry_run, &outside).await.unwrap().0, 403);
 }
 
-async fn rejected_creates_use_nothing(cluster: &Cluster) {
+async fn rejected_creates_do_not_use_up_a_pool(cluster: &Cluster) {
     cluster.team("tiny", json!({"addresses": ["10.96.44.0/31"], "coolDownSeconds": 600})).await;
     cluster.synced().await;
     for name in ["x", "y", "z"] {
@@ -271,7 +273,7 @@ async fn new_namespaces_get_their_pool(cluster: &Cluster) {
     }
 }
 
-async fn a_cleared_bundle_is_restored(cluster: &Cluster) {
+async fn a_cleared_ca_bundle_is_restored(cluster: &Cluster) {
     let path = cluster.configure(&json!({})).await.remove(0);
     let (_, mut object) = cluster.server.client.get(&path).await.unwrap();
     object["webhooks"][0]["clientConfig"]["caBundle"] = Value::Null;
@@ -368,7 +370,7 @@ async fn system_services_and_metadata_do_not_wait_for_the_webhook(cluster: &Clus
     succeed(&cluster.server.client, "PATCH", &format!("{}/anyone", services("default")), &metadata).await;
 }
 
-async fn strict_mode_admits_only_what_allocates_nothing(cluster: &Cluster) {
+async fn strict_mode_without_replicas_rejects_requests_that_allocate(cluster: &Cluster) {
     let client = &cluster.server.client;
     let path = format!("{}/blue-green", services("default"));
     let web = service("blue-green", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
@@ -451,5 +453,5 @@ async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variab
     cluster.remove_replica().kill().await.unwrap();
     cluster.create("default", "anyone", &json!({})).await;
     system_services_and_metadata_do_not_wait_for_the_webhook(&cluster).await;
-    strict_mode_admits_only_what_allocates_nothing(&cluster).await;
+    strict_mode_without_replicas_rejects_requests_that_allocate(&cluster).await;
 }

@@ -8,7 +8,7 @@ const POOL_CRD: &str =
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn a_pool_whose_deletion_the_webhook_cannot_see_rejects_nothing() {
+async fn the_webhook_does_not_enforce_pools_while_its_cache_is_stale() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     let client = &cluster.server.client;
     cluster.team("gold", json!({"nodePorts": [span(31000, 31007)], "exclusive": true})).await;

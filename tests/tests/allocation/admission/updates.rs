@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};
 use service_tests::servers::lab::{IP_ADDRESSES, SERVICE_CIDRS};
 
-use super::other_webhooks::{EARLIER, LATER, OtherWebhooks, VALIDATING, instructing};
+use super::other_webhooks::{EARLIER, LATER, OtherWebhooks, VALIDATING, with_instructions};
 use super::*;
 
 #[tokio::test]
@@ -42,8 +42,9 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
         cluster.team(name, with(spec, &json!({"exclusive": true}))).await;
     }
     cluster.synced().await;
-    let invalid = with(balancer(2), &json!({"loadBalancerSourceRanges": ["10.0.0.1"]}));
-    let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
+    let invalid = with(load_balancer_spec(2), &json!({"loadBalancerSourceRanges": ["10.0.0.1"]}));
+    let denied =
+        with_instructions(json!({"spec": load_balancer_spec(2)}), VALIDATING, &json!({"deny": true}));
     let scenarios: [(&str, LocalBoxFuture<'_, ()>); 13] = [
         ("default", an_overtaken_update_outside_the_pools_needs_no_retry(&cluster, &others).boxed_local()),
         ("corrected", a_corrected_update_leaves_the_denied_values_usable(&cluster).boxed_local()),
@@ -51,7 +52,10 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
         ("loop", denials_do_not_fill_the_pool(&cluster).boxed_local()),
         ("allowed", an_update_gets_a_port_of_its_denied_attempts(&cluster).boxed_local()),
         ("undone", an_overtaken_update_gets_the_last_port(&cluster, &others).boxed_local()),
-        ("reserved", a_conflict_spares_a_reserved_port_or_is_explained(&cluster, &others).boxed_local()),
+        (
+            "reserved",
+            a_conflicting_update_gets_its_reserved_port_or_a_warning(&cluster, &others).boxed_local(),
+        ),
         ("leak", a_leaked_port_is_skipped(&cluster, &others).boxed_local()),
         ("leaks", two_leaks_in_a_row_are_skipped(&cluster, &others).boxed_local()),
         ("cool", a_leaked_previous_port_is_skipped(&cluster, &others).boxed_local()),
@@ -73,10 +77,10 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
         cluster.remove_replica().kill().await.unwrap();
     }
     cluster.synced().await;
-    falls_back_from_a_leak(&cluster, "after-restart").await;
+    assert_fallback_warns_of_leak(&cluster, "after-restart").await;
 }
 
-fn balancer(ports: u16) -> Value {
+fn load_balancer_spec(ports: u16) -> Value {
     let ports: Value = (1..=ports).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
     json!({"type": "LoadBalancer", "ports": ports})
 }
@@ -86,8 +90,8 @@ async fn patch(cluster: &Cluster, namespace: &str, name: &str, body: &Value) -> 
 }
 
 /// Returns a patch of the spec, with an instruction for `webhook` to hold the first attempt to apply the patch.
-fn held(webhook: &str, spec: &Value) -> Value {
-    instructing(json!({"spec": spec}), webhook, &json!({"holdUpdate": 1}))
+fn held_patch(webhook: &str, spec: &Value) -> Value {
+    with_instructions(json!({"spec": spec}), webhook, &json!({"holdUpdate": 1}))
 }
 
 /// Changes a Service to NodePort, and annotates it while `webhook` holds that request.
@@ -97,7 +101,7 @@ async fn conflicting_update(
     webhook: &str,
     (namespace, name): (&str, &str),
 ) -> HttpResponse {
-    let update = held(webhook, &json!({"type": "NodePort"}));
+    let update = held_patch(webhook, &json!({"type": "NodePort"}));
     let annotate = annotate_after_validation(cluster, namespace, name);
     others.holding(name, patch(cluster, namespace, name, &update), annotate).await.0
 }
@@ -111,7 +115,7 @@ async fn annotate_after_validation(cluster: &Cluster, namespace: &str, name: &st
     assert_eq!(annotated.code, 200, "{}", annotated.json());
 }
 
-async fn a_conflict_spares_a_reserved_port_or_is_explained(cluster: &Cluster, others: &OtherWebhooks) {
+async fn a_conflicting_update_gets_its_reserved_port_or_a_warning(cluster: &Cluster, others: &OtherWebhooks) {
     cluster.create("reserved", "early", &json!({})).await;
     let early = conflicting_update(cluster, others, EARLIER, ("reserved", "early")).await.json();
     assert_eq!(early["spec"]["ports"][0]["nodePort"], 31110, "{early}");
@@ -140,7 +144,7 @@ async fn an_overtaken_update_takes_no_second_port_of_its_pool(cluster: &Cluster,
         annotate_after_validation(cluster, namespace, name).await;
         port_of(&others.held_review(name)["request"]["object"]["spec"])
     };
-    let update = held(LATER, &json!({"type": "NodePort"}));
+    let update = held_patch(LATER, &json!({"type": "NodePort"}));
     let (updated, first_port) =
         others.holding(name, patch(cluster, namespace, name, &update), overtake).await;
     assert_eq!(port_of(&updated.json()["spec"]), first_port);
@@ -151,7 +155,7 @@ async fn an_overtaken_update_outside_the_pools_needs_no_retry(cluster: &Cluster,
     let (namespace, name) = ("default", "outsider");
     cluster.create(namespace, name, &json!({})).await;
     let (client, path) = (cluster.client(), format!("{}/{name}", services(namespace)));
-    let update = instructing(json!({"spec": {"type": "NodePort"}}), LATER, &json!({"holdUpdate": 3}));
+    let update = with_instructions(json!({"spec": {"type": "NodePort"}}), LATER, &json!({"holdUpdate": 3}));
     let overtake = async {
         for _ in 0..3 {
             Box::pin(others.while_held(name, annotate_after_validation(cluster, namespace, name))).await;
@@ -165,10 +169,11 @@ async fn an_overtaken_update_outside_the_pools_needs_no_retry(cluster: &Cluster,
 async fn a_corrected_update_leaves_the_denied_values_usable(cluster: &Cluster) {
     let (namespace, name) = ("corrected", "mistaken");
     cluster.create(namespace, name, &json!({"type": "ExternalName", "externalName": "example.com"})).await;
-    let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
+    let denied =
+        with_instructions(json!({"spec": load_balancer_spec(2)}), VALIDATING, &json!({"deny": true}));
     assert_eq!(patch(cluster, namespace, name, &denied).await.code, 400);
-    assert_eq!(patch(cluster, namespace, name, &json!({"spec": balancer(1)})).await.code, 200);
-    let other = cluster.post(namespace, "other", &balancer(3)).await;
+    assert_eq!(patch(cluster, namespace, name, &json!({"spec": load_balancer_spec(1)})).await.code, 200);
+    let other = cluster.post(namespace, "other", &load_balancer_spec(3)).await;
     assert_eq!((other.code, other.warnings()), (201, Vec::new()), "a fallback has a warning");
 }
 
@@ -176,7 +181,7 @@ async fn a_corrected_update_leaves_the_denied_values_usable(cluster: &Cluster) {
 /// Service.
 async fn deny_between_other_writes(cluster: &Cluster, namespace: &str) {
     cluster.create(namespace, "looping", &json!({})).await;
-    let denied = instructing(json!({"spec": {"type": "NodePort"}}), VALIDATING, &json!({"deny": true}));
+    let denied = with_instructions(json!({"spec": {"type": "NodePort"}}), VALIDATING, &json!({"deny": true}));
     for failures in 1..=6 {
         assert_eq!(patch(cluster, namespace, "looping", &denied).await.code, 400);
         let note = json!({"metadata": {"annotations": {"failures": failures.to_string()}}});
@@ -188,7 +193,7 @@ async fn deny_between_other_writes(cluster: &Cluster, namespace: &str) {
 /// leaked again.
 async fn denials_do_not_fill_the_pool(cluster: &Cluster) {
     deny_between_other_writes(cluster, "loop").await;
-    let spec = cluster.create("loop", "other", &balancer(4)).await;
+    let spec = cluster.create("loop", "other", &load_balancer_spec(4)).await;
     let ports: BTreeSet<u64> =
         spec["ports"].as_array().unwrap().iter().map(|port| port["nodePort"].as_u64().unwrap()).collect();
     assert_eq!(ports, (31700..=31703).collect());
@@ -209,14 +214,15 @@ async fn a_leaked_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {
         ports.insert(port_of(&cluster.create("leak", name, &node_port(0)).await));
     }
     assert_eq!(ports.range(31200..=31203).count(), 3, "{ports:?}");
-    falls_back_from_a_leak(cluster, "fourth").await;
+    assert_fallback_warns_of_leak(cluster, "fourth").await;
 }
 
 /// Two of the pool's four ports leak, and the other two remain usable.
 async fn two_leaks_in_a_row_are_skipped(cluster: &Cluster, others: &OtherWebhooks) {
     let (namespace, name) = ("leaks", "unlucky");
     cluster.create(namespace, name, &json!({})).await;
-    let update = instructing(json!({"spec": {"type": "NodePort"}}), VALIDATING, &json!({"holdUpdate": 2}));
+    let update =
+        with_instructions(json!({"spec": {"type": "NodePort"}}), VALIDATING, &json!({"holdUpdate": 2}));
     let succeed = async {
         let updated = patch(cluster, namespace, name, &update).await;
         assert_eq!(updated.code, 200, "{}", updated.json());
@@ -230,7 +236,7 @@ async fn two_leaks_in_a_row_are_skipped(cluster: &Cluster, others: &OtherWebhook
     cluster.create(namespace, "other", &node_port(0)).await;
 }
 
-async fn falls_back_from_a_leak(cluster: &Cluster, name: &str) {
+async fn assert_fallback_warns_of_leak(cluster: &Cluster, name: &str) {
     let response = cluster.post("leak", name, &node_port(0)).await;
     assert_eq!(response.code, 201, "{}", response.json());
     assert!(response.warnings().concat().contains("1 probably leaked"), "{response:?}");
@@ -269,10 +275,10 @@ async fn retries_block_no_other_service(cluster: &Cluster, namespace: &str, reje
     retry().await;
     tokio::select! {
         () = async { loop { retry().await } } => {}
-        _ = async { cluster.create(namespace, "valid", &balancer(4)).await } => {}
+        _ = async { cluster.create(namespace, "valid", &load_balancer_spec(4)).await } => {}
     }
     eventually("the last ports", async || {
-        (cluster.post(namespace, "last", &balancer(2)).await.code == 201).then_some(())
+        (cluster.post(namespace, "last", &load_balancer_spec(2)).await.code == 201).then_some(())
     })
     .await;
 }
@@ -280,7 +286,7 @@ async fn retries_block_no_other_service(cluster: &Cluster, namespace: &str, reje
 async fn concurrent_updates_leak_no_port_of_the_pool(cluster: &Cluster, others: &OtherWebhooks) {
     cluster.create("twins", "twin", &json!({})).await;
     let spec = json!({"type": "NodePort"});
-    let bodies = [held(VALIDATING, &spec), json!({"spec": spec})];
+    let bodies = [held_patch(VALIDATING, &spec), json!({"spec": spec})];
     let [first, second] = bodies.each_ref().map(|body| patch(cluster, "twins", "twin", body));
     let second = async {
         // On a busy machine, the first update could outlast its turn (the time for which the second update waits), so extend that turn.
@@ -306,7 +312,7 @@ async fn the_address_of_a_slow_update_is_not_allocated_to_a_second_service() {
     cluster.synced().await;
     cluster.create("slow", "alias", &json!({"type": "ExternalName", "externalName": "example.com"})).await;
 
-    let update = held(VALIDATING, &json!({"type": "ClusterIP", "externalName": null}));
+    let update = held_patch(VALIDATING, &json!({"type": "ClusterIP", "externalName": null}));
     let second = async {
         let address = format!("{IP_ADDRESSES}/10.97.160.1");
         eventually("the deletion", async || (client.get(&address).await.unwrap().0 == 404).then_some(()))
@@ -322,7 +328,7 @@ async fn the_address_of_a_slow_update_is_not_allocated_to_a_second_service() {
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn the_server_chooses_what_no_rule_restricts() {
+async fn kube_apiserver_chooses_the_values_that_no_rule_restricts() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 0).await;
     let args = [&WEBHOOK[..], &["--service-node-port-range=30000-60000"]].concat();
     cluster.balance_to(cluster.spawn(Account::Webhook, &args).await);

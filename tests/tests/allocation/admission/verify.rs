@@ -57,7 +57,7 @@ impl Cluster {
         clear_settings(&mut command).args(arguments.split(' ')).arg("--kubeconfig").arg(kubeconfig);
         let output = tokio::select! {
             output = command.kill_on_drop(true).output() => output.unwrap(),
-            () = self.control_namespaces() => unreachable!(),
+            () = self.simulate_namespace_controllers() => unreachable!(),
         };
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(status), "{text}");
@@ -66,7 +66,7 @@ impl Cluster {
 
     /// Does kube-controller-manager's work for the temporary namespaces of `verify`: adds the default ServiceAccount, and completes the
     /// deletion of a terminating namespace.
-    async fn control_namespaces(&self) {
+    async fn simulate_namespace_controllers(&self) {
         let client = self.client();
         loop {
             let (_, mut list) = client
@@ -218,18 +218,18 @@ async fn it_passes_with_working_components_or_none_and_fails_with_stopped_ones(
     }
     remove(&cluster.server.client, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/service-ledger")
         .await;
-    let stock = [
+    let without_components = [
         "allocated by kube-apiserver",
         "upper band fd00:96::101-",
         "the ledger is not installed",
         "pass  dual-stack",
     ];
-    cluster.assert_command(user, ALLOCATION, 0, &stock).await;
+    cluster.assert_command(user, ALLOCATION, 0, &without_components).await;
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_default_of_dual_stack_passes_and_a_webhook_without_its_lease_fails() {
+async fn verify_passes_with_a_dual_stack_default_and_fails_if_the_webhook_cannot_write_its_lease() {
     let cluster = Cluster::start("KUBE_BIN", 1).await;
     cluster.default_to_dual_stack().await;
     cluster
@@ -244,7 +244,7 @@ async fn a_default_of_dual_stack_passes_and_a_webhook_without_its_lease_fails() 
 /// No pod can start without a kubelet, so the test expects timeouts. A timeout shows that the pod has passed admission.
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn pods_are_admitted_under_restricted_pod_security_and_a_limit_on_the_ratio() {
+async fn probe_and_verify_pods_are_admitted_under_restricted_pod_security_and_a_max_limit_request_ratio() {
     let cluster = Cluster::start("KUBE_BIN", 0).await;
     let client = &cluster.server.client;
     cluster.add_idle_node().await;
@@ -314,7 +314,7 @@ async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhoo
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn each_workload_fails_on_one_ready_node_and_on_all_but_not_on_a_node_that_is_off() {
+async fn verify_fails_for_unready_pods_unless_their_node_is_down() {
     let cluster = Cluster::start("KUBE_BIN", 0).await;
     cluster.authorize_verifier().await;
     for name in ["idle", "second", "off"] {
@@ -366,7 +366,7 @@ async fn each_workload_fails_on_one_ready_node_and_on_all_but_not_on_a_node_that
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn policies_fail_no_step_and_hide_no_broken_component() {
+async fn admission_policies_neither_fail_a_step_nor_hide_a_broken_component() {
     let cluster = Cluster::start("KUBE_BIN", 1).await;
     let user = Some(USER);
     cluster.authorize_verifier().await;

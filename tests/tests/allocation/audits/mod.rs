@@ -42,11 +42,11 @@ impl Drop for Cluster {
 }
 
 fn cluster(controllers: &[Controller], repair: Repair) -> Cluster {
-    protected(controllers, repair, false)
+    cluster_with_protection(controllers, repair, false)
 }
 
-fn protected(controllers: &[Controller], repair: Repair, protect: bool) -> Cluster {
-    started(controllers, (repair, protect), Gauges::default())
+fn cluster_with_protection(controllers: &[Controller], repair: Repair, protect: bool) -> Cluster {
+    start_with_gauges(controllers, (repair, protect), Gauges::default())
 }
 
 fn open_lab() -> Portless {
@@ -71,7 +71,7 @@ async fn lab_with_stray_service(spec: Value) -> Portless {
     lab
 }
 
-fn started(controllers: &[Controller], options: (Repair, bool), gauges: Gauges) -> Cluster {
+fn start_with_gauges(controllers: &[Controller], options: (Repair, bool), gauges: Gauges) -> Cluster {
     start_on(open_lab(), crate::client, controllers, options, gauges)
 }
 
@@ -119,9 +119,9 @@ impl Cluster {
         all
     }
 
-    async fn until<T>(&self, what: &str, mut look: impl AsyncFnMut(&Client) -> Option<T>) -> T {
+    async fn until<T>(&self, what: &str, mut check: impl AsyncFnMut(&Client) -> Option<T>) -> T {
         for _ in 0..2000 {
-            if let Some(found) = look(&self.client).await {
+            if let Some(found) = check(&self.client).await {
                 return found;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -151,9 +151,9 @@ async fn a_missing_ip_address_is_recreated_and_reported_once() {
     let cluster = cluster(&[Controller::Addresses], Repair::Safe);
     cluster.create("a", address("10.96.0.5")).await;
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
-    let there =
+    let get_ip_address =
         async |client: &Client| Api::<IPAddress>::all(client.clone()).get_opt("10.96.0.5").await.unwrap();
-    let created = cluster.until("the record", there).await;
+    let created = cluster.until("the record", get_ip_address).await;
     assert_eq!(created.spec.parent_ref.name, "a");
     assert_eq!(created.labels()["ipaddress.kubernetes.io/managed-by"], "ipallocator.k8s.io");
     let reported = async |_: &Client| {
@@ -162,7 +162,7 @@ async fn a_missing_ip_address_is_recreated_and_reported_once() {
     cluster.until("the Event", reported).await;
     // A deleted IPAddress is recreated.
     addresses.delete("10.96.0.5", &DeleteParams::default()).await.unwrap();
-    cluster.until("the recreated record", there).await;
+    cluster.until("the recreated record", get_ip_address).await;
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
     let events = cluster.events().await;
     let of_a = events.iter().filter(|(_, name)| name == "a").count();
@@ -186,7 +186,7 @@ async fn a_repaired_record_is_released_without_an_event_once_the_update_is_store
 
 /// Repeatedly deletes the IPAddress of a Service and creates an IPAddress of the same name for another object. Returns how often that
 /// create succeeded.
-async fn race(cluster: &Cluster, tries: usize) -> usize {
+async fn try_to_take_address(cluster: &Cluster, tries: usize) -> usize {
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     let theirs = json!({"metadata": {"name": "10.96.0.5"},
         "spec": {"parentRef": {"group": "example.com", "resource": "gateways", "namespace": "x", "name": "y"}}});
@@ -202,50 +202,50 @@ async fn race(cluster: &Cluster, tries: usize) -> usize {
 
 #[tokio::test]
 async fn protection_keeps_an_address_while_its_service_has_it() {
-    let cluster = protected(&[Controller::Addresses], Repair::Safe, true);
+    let cluster = cluster_with_protection(&[Controller::Addresses], Repair::Safe, true);
     cluster.create("a", address("10.96.0.5")).await;
     let find = async || Api::<IPAddress>::all(cluster.client.clone()).get_opt("10.96.0.5").await.unwrap();
-    let guarded = async |_: &Client| find().await.filter(|entry| entry.finalizers() == [IN_USE]);
-    let created = cluster.until("the finalizer", guarded).await;
-    assert_eq!(race(&cluster, 100).await, 0, "no other client can take the value in between");
-    let there = find().await.unwrap();
+    let with_finalizer = async |_: &Client| find().await.filter(|entry| entry.finalizers() == [IN_USE]);
+    let created = cluster.until("the finalizer", with_finalizer).await;
+    assert_eq!(try_to_take_address(&cluster, 100).await, 0, "no other client can take the value in between");
+    let current = find().await.unwrap();
     assert_eq!(
-        (there.uid(), there.metadata.deletion_timestamp.is_some()),
+        (current.uid(), current.metadata.deletion_timestamp.is_some()),
         (created.uid(), true),
         "the object was not recreated"
     );
     // The IPAddress is removed with its Service, which frees the address.
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
     cluster.until("the deletion", async |_: &Client| find().await.is_none().then_some(())).await;
-    assert_eq!(race(&cluster, 1).await, 1);
+    assert_eq!(try_to_take_address(&cluster, 1).await, 1);
 }
 
 #[tokio::test]
 async fn without_protection_the_finalizer_is_removed_and_a_conflict_is_reported() {
     let cluster = cluster(&[Controller::Addresses], Repair::Safe);
-    let guarded = json!({"metadata": {"name": "10.96.0.5", "finalizers": [IN_USE, "example.com/other"]},
+    let with_finalizer = json!({"metadata": {"name": "10.96.0.5", "finalizers": [IN_USE, "example.com/other"]},
         "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": "a"}}});
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     cluster.create("a", address("10.96.0.5")).await;
     // The audit would create this IPAddress only after two seconds.
-    addresses.create(&PostParams::default(), &serde_json::from_value(guarded).unwrap()).await.unwrap();
-    let off = async |_: &Client| {
+    addresses.create(&PostParams::default(), &serde_json::from_value(with_finalizer).unwrap()).await.unwrap();
+    let finalizer_removed = async |_: &Client| {
         let entry = addresses.get("10.96.0.5").await.unwrap();
         (entry.finalizers() == ["example.com/other"]).then_some(())
     };
-    cluster.until("the removal of the finalizer", off).await;
+    cluster.until("the removal of the finalizer", finalizer_removed).await;
     let none = Patch::Merge(json!({"metadata": {"finalizers": null}}));
     addresses.patch("10.96.0.5", &PatchParams::default(), &none).await.unwrap();
     // The first create wins. Either the audit recreates the IPAddress, or it reports the conflict.
-    if race(&cluster, 20).await == 0 {
-        let back = async |_: &Client| addresses.get_opt("10.96.0.5").await.unwrap();
-        assert_eq!(cluster.until("the record", back).await.spec.parent_ref.name, "a");
+    if try_to_take_address(&cluster, 20).await == 0 {
+        let recreated = async |_: &Client| addresses.get_opt("10.96.0.5").await.unwrap();
+        assert_eq!(cluster.until("the record", recreated).await.spec.parent_ref.name, "a");
     } else {
         let reported = async |_: &Client| {
             let reported = ("ClusterIPAlreadyAllocated".to_owned(), "a".to_owned());
-            let back =
+            let recreated =
                 addresses.get_opt("10.96.0.5").await.unwrap().is_some_and(|e| e.spec.parent_ref.name == "a");
-            (back || cluster.events().await.contains(&reported)).then_some(())
+            (recreated || cluster.events().await.contains(&reported)).then_some(())
         };
         cluster.until("the Event", reported).await;
     }
@@ -268,7 +268,7 @@ async fn a_finding_without_a_safe_repair_is_only_reported() {
 }
 
 #[tokio::test]
-async fn repair_report_writes_only_events() {
+async fn repair_mode_report_writes_only_events() {
     let lab = lab_with_stray_service(node_port("10.96.0.5", 31000)).await;
     let controllers = [Controller::Addresses, Controller::NodePorts];
     let cluster = start_on(lab, crate::client, &controllers, (Repair::Report, false), Gauges::default());
@@ -300,10 +300,10 @@ async fn node_port_objects_follow_their_services() {
     let renamed =
         json!({"spec": {"ports": [{"name": "d", "port": 53, "protocol": "TCP", "nodePort": 30003}]}});
     cluster.services.patch("a", &PatchParams::default(), &Patch::Merge(renamed)).await.unwrap();
-    let follows = async |_: &Client| {
+    let updated = async |_: &Client| {
         entry("30003").await.filter(|p| p.spec.port_names == ["d"] && p.spec.protocols == ["TCP"])
     };
-    cluster.until("the update of the record", follows).await;
+    cluster.until("the update of the record", updated).await;
     Api::<NodePort>::all(cluster.client.clone()).delete("30003", &DeleteParams::default()).await.unwrap();
     cluster.until("the recreated record", async |_: &Client| entry("30003").await).await;
     let reported = async |_: &Client| {
@@ -321,7 +321,7 @@ async fn node_port_objects_follow_their_services() {
 }
 
 #[tokio::test]
-async fn a_range_stays_while_ports_depend_on_it() {
+async fn deleting_a_range_is_blocked_while_its_ports_are_allocated() {
     let cluster = cluster(&[Controller::PortRanges, Controller::NodePorts], Repair::Safe);
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     let range = json!({"metadata": {"name": "more"}, "spec": {"firstPort": 31000, "lastPort": 31009}});
@@ -420,13 +420,13 @@ async fn overlapping_ranges_are_reported_and_invalid_ones_rejected() {
     }
 }
 
-/// A client that finds no CRDs until `has` is set.
-fn without_crds(lab: &Portless, has: &Arc<AtomicBool>) -> Client {
-    let (router, has) = (lab.trusting(), Arc::clone(has));
+/// A client that finds no CRDs until `crds_installed` is set.
+fn without_crds(lab: &Portless, crds_installed: &Arc<AtomicBool>) -> Client {
+    let (router, crds_installed) = (lab.trusting(), Arc::clone(crds_installed));
     let service = tower::service_fn(move |mut request: http::Request<kube::client::Body>| {
-        let (router, has) = (router.clone(), has.load(Ordering::Relaxed));
+        let (router, crds_installed) = (router.clone(), crds_installed.load(Ordering::Relaxed));
         async move {
-            if !has && request.uri().path().starts_with("/apis/service-control-plane.io") {
+            if !crds_installed && request.uri().path().starts_with("/apis/service-control-plane.io") {
                 *request.uri_mut() =
                     http::Uri::from_static("/apis/service-control-plane.example.com/v1/things");
             }
@@ -438,17 +438,17 @@ fn without_crds(lab: &Portless, has: &Arc<AtomicBool>) -> Client {
 
 #[tokio::test]
 async fn audits_run_without_the_crds_and_use_them_once_installed() {
-    let has = Arc::new(AtomicBool::new(false));
+    let crds_installed = Arc::new(AtomicBool::new(false));
     let cluster = start_on(
         lab_with_stray_service(node_port("10.96.0.5", 31000)).await,
-        |lab| without_crds(lab, &has),
+        |lab| without_crds(lab, &crds_installed),
         &[Controller::Addresses, Controller::NodePorts, Controller::Pools, Controller::PortRanges],
         (Repair::Safe, false),
         Gauges::default(),
     );
-    let in_order =
+    let valid_spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.6", "ports": [{"port": 80, "nodePort": 30005}]});
-    cluster.create("b", in_order).await;
+    cluster.create("b", valid_spec).await;
     let created =
         async |client: &Client| Api::<IPAddress>::all(client.clone()).get_opt("10.96.0.5").await.unwrap();
     cluster.until("the record", created).await;
@@ -457,7 +457,7 @@ async fn audits_run_without_the_crds_and_use_them_once_installed() {
     };
     cluster.until("the Event", reported).await;
     // Once the CRDs are installed, the existing Services get their NodePort objects too.
-    has.store(true, Ordering::Relaxed);
+    crds_installed.store(true, Ordering::Relaxed);
     cluster
         .until("the NodePorts", async |_: &Client| {
             (cluster.names::<NodePort>().await == ["30005", "31000"]).then_some(())
@@ -466,13 +466,13 @@ async fn audits_run_without_the_crds_and_use_them_once_installed() {
 }
 
 /// Waits for an Event with this reason on the named object, and returns its message.
-async fn message(cluster: &Cluster, reason: &str, name: &str) -> String {
+async fn until_event_message(cluster: &Cluster, reason: &str, name: &str) -> String {
     let find = async |client: &Client| {
         let all = Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap();
-        let is_it = |event: &Event| {
+        let is_match = |event: &Event| {
             event.reason.as_deref() == Some(reason) && event.involved_object.name.as_deref() == Some(name)
         };
-        all.items.into_iter().find(is_it)
+        all.items.into_iter().find(is_match)
     };
     cluster.until(reason, find).await.message.unwrap_or_default()
 }
@@ -507,7 +507,7 @@ async fn a_pool_reports_its_usage_and_largest_users() {
     };
     cluster.until("the usage of three quarters", used).await;
     assert_eq!(condition("gold", "Filling").await.unwrap().status, "False");
-    for (upto, reason, fills) in [
+    for (upto, reason, expected_message) in [
         (
             13,
             "EightyPercentUsed",
@@ -528,12 +528,12 @@ async fn a_pool_reports_its_usage_and_largest_users() {
             15..16
         })
         .await;
-        assert_eq!(message(&cluster, reason, "gold").await, fills);
+        assert_eq!(until_event_message(&cluster, reason, "gold").await, expected_message);
         let condition = async |_: &Client| condition("gold", "Filling").await.filter(|c| c.reason == reason);
         let condition = cluster.until(reason, condition).await;
         assert_eq!(
             (condition.status.as_str(), condition.message.as_str()),
-            ("True", fills.split(';').next().unwrap())
+            ("True", expected_message.split(';').next().unwrap())
         );
     }
     let status = pools.get("gold").await.unwrap().status.unwrap();

@@ -41,7 +41,7 @@ impl Gate {
 
 /// Returns a spec with this node port and an explicit cluster IP. This lab allocates nothing, and the ledger does not delete the NodePort
 /// objects of a Service that still lacks its cluster IP.
-fn requesting(port: u16) -> Value {
+fn spec_with_node_port(port: u16) -> Value {
     let address = format!("10.96.0.{}", port - 30000);
     json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]})
 }
@@ -62,7 +62,7 @@ async fn a_node_port_that_the_ledger_deleted_is_recreated_without_an_event() {
     let ports: Api<NodePort> = Api::all(client(&lab));
     let uid_of = async |port: u16| ports.get_opt(&port.to_string()).await.unwrap()?.uid();
     let create = async |name: &str, port: u16| {
-        services.create(&PostParams::default(), &service(name, &requesting(port))).await.unwrap();
+        services.create(&PostParams::default(), &service(name, &spec_with_node_port(port))).await.unwrap();
         eventually("the NodePort", async || uid_of(port).await).await
     };
     let update = async |spec: Value| {
@@ -71,7 +71,7 @@ async fn a_node_port_that_the_ledger_deleted_is_recreated_without_an_event() {
     let first = create("web", 30005).await;
     update(json!({"type": "ClusterIP"})).await;
     eventually("the deletion", async || gate.reached.is_cancelled().then_some(())).await;
-    update(requesting(30005)).await;
+    update(spec_with_node_port(30005)).await;
     // A watch delivers events in order, so the marker's NodePort shows that the ledger has seen the update.
     create("marker", 30006).await;
     gate.open.cancel();

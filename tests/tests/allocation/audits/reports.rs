@@ -9,16 +9,16 @@ use service_controllers::report::metrics::exposition;
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../../docs/audits.md");
+const AUDITS_DOC: &str = include_str!("../../../../docs/audits.md");
 
 /// Returns the value of a series in the output of `/metrics`.
-fn value(text: &str, series: &str) -> Option<u64> {
+fn series_value(text: &str, series: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     line.map(|value| value.parse().unwrap())
 }
 
 #[tokio::test]
-async fn repair_off_counts_findings_without_events_or_writes() {
+async fn repair_mode_off_counts_findings_without_events_or_writes() {
     let mut registry = Default::default();
     let gauges = Gauges::register(&mut registry);
     let controllers = [Controller::Addresses, Controller::NodePorts];
@@ -26,34 +26,41 @@ async fn repair_off_counts_findings_without_events_or_writes() {
     let cluster = start_on(lab, crate::client, &controllers, (Repair::Off, false), gauges);
     cluster.create("b", node_port("10.96.0.6", 30005)).await;
     let counted = async |_: &Client| {
-        let of = |reason: &str| {
-            value(&exposition(&registry).unwrap(), &format!("service_ledger_findings{{reason=\"{reason}\"}}"))
+        let for_reason = |reason: &str| {
+            series_value(
+                &exposition(&registry).unwrap(),
+                &format!("service_ledger_findings{{reason=\"{reason}\"}}"),
+            )
         };
-        (of("ClusterIPNotAllocated") >= Some(2) && of("PortOutOfRange") == Some(1)).then_some(())
+        (for_reason("ClusterIPNotAllocated") >= Some(2) && for_reason("PortOutOfRange") == Some(1))
+            .then_some(())
     };
     cluster.until("the counts", counted).await;
     assert_eq!(cluster.names::<IPAddress>().await, [] as [&str; 0]);
     assert_eq!(cluster.names::<NodePort>().await, [] as [&str; 0]);
     assert_eq!(cluster.events().await, []);
     let ports = |state: &str| {
-        value(
+        series_value(
             &exposition(&registry).unwrap(),
             &format!("service_ledger_node_ports{{range=\"kubernetes\",state=\"{state}\"}}"),
         )
     };
     assert_eq!((ports("used"), ports("free")), (Some(1), Some(19)));
     let addresses = |state: &str| {
-        value(
+        series_value(
             &exposition(&registry).unwrap(),
             &format!("service_ledger_addresses{{range=\"10.96.0.0/24\",state=\"{state}\"}}"),
         )
     };
     assert_eq!(addresses("used").unwrap() + addresses("free").unwrap(), 254);
-    assert_eq!(value(&exposition(&registry).unwrap(), "service_ledger_services_without_values"), Some(0));
+    assert_eq!(
+        series_value(&exposition(&registry).unwrap(), "service_ledger_services_without_values"),
+        Some(0)
+    );
     // A resolved finding is no longer counted.
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
     let resolved = async |_: &Client| {
-        value(&exposition(&registry).unwrap(), "service_ledger_findings{reason=\"PortOutOfRange\"}")
+        series_value(&exposition(&registry).unwrap(), "service_ledger_findings{reason=\"PortOutOfRange\"}")
             .is_none()
             .then_some(())
     };
@@ -63,24 +70,25 @@ async fn repair_off_counts_findings_without_events_or_writes() {
 #[tokio::test]
 async fn every_documented_series_is_exported() {
     let mut registry = Default::default();
-    let cluster = started(&[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
-    let of_page: BTreeSet<&str> = PAGE
+    let cluster =
+        start_with_gauges(&[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
+    let documented: BTreeSet<&str> = AUDITS_DOC
         .split(|c: char| !(c.is_ascii_lowercase() || c == '_'))
         .filter(|word| word.starts_with("service_ledger_") || word.starts_with("service_pool_"))
         .collect();
-    assert!(of_page.len() >= 7, "{of_page:?}");
-    let shown = async |_: &Client| {
+    assert!(documented.len() >= 7, "{documented:?}");
+    let all_exported = async |_: &Client| {
         let text = exposition(&registry).unwrap();
-        of_page.iter().all(|name| text.contains(&format!("# HELP {name} "))).then_some(())
+        documented.iter().all(|name| text.contains(&format!("# HELP {name} "))).then_some(())
     };
-    cluster.until("all of them", shown).await;
+    cluster.until("all of them", all_exported).await;
 }
 
 /// A valid Service is left outside the ranges if its range is deleted without the finalizer.
 #[tokio::test]
 async fn deleting_a_range_reports_the_services_left_outside() {
     let controllers = [Controller::Addresses, Controller::NodePorts];
-    let cluster = started(&controllers, (Repair::Safe, false), Gauges::default());
+    let cluster = start_with_gauges(&controllers, (Repair::Safe, false), Gauges::default());
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     let range = json!({"metadata": {"name": "more"}, "spec": {"firstPort": 31000, "lastPort": 31009}});
     ranges.create(&PostParams::default(), &serde_json::from_value(range).unwrap()).await.unwrap();
@@ -91,20 +99,20 @@ async fn deleting_a_range_reports_the_services_left_outside() {
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     cidrs.patch_status("more", &PatchParams::default(), &Patch::Merge(ready)).await.unwrap();
     cluster.create("a", node_port("10.97.0.5", 31004)).await;
-    let entry = async |_: &Client| (cluster.names::<NodePort>().await == ["31004"]).then_some(());
-    cluster.until("the record", entry).await;
-    let in_order =
+    let node_port_exists = async |_: &Client| (cluster.names::<NodePort>().await == ["31004"]).then_some(());
+    cluster.until("the record", node_port_exists).await;
+    let ip_address_exists =
         async |_: &Client| Api::<IPAddress>::all(cluster.client.clone()).get_opt("10.97.0.5").await.unwrap();
-    cluster.until("the other record", in_order).await;
+    cluster.until("the other record", ip_address_exists).await;
     ranges.delete("more", &DeleteParams::default()).await.unwrap();
     cidrs.delete("more", &DeleteParams::default()).await.unwrap();
     let reported = async |_: &Client| {
         let events = cluster.events().await;
-        let of = |reason: &str| events.contains(&(reason.to_owned(), "a".to_owned()));
-        (of("PortOutOfRange") && of("ClusterIPOutOfRange")).then_some(())
+        let for_reason = |reason: &str| events.contains(&(reason.to_owned(), "a".to_owned()));
+        (for_reason("PortOutOfRange") && for_reason("ClusterIPOutOfRange")).then_some(())
     };
     cluster.until("the Events", reported).await;
-    let message = message(&cluster, "PortOutOfRange", "a").await;
+    let message = until_event_message(&cluster, "PortOutOfRange", "a").await;
     assert!(
         message.contains("Port 31004 is not within the port range") && message.contains("30000-30019"),
         "{message}"
@@ -124,16 +132,17 @@ async fn a_problem_that_two_controllers_find_gets_one_event() {
         events.contains(&("ClusterIPNotAllocated".to_owned(), "a".to_owned())).then_some(())
     };
     cluster.until("the Event", reported).await;
-    message(&cluster, "ClusterIPOutOfRange", "a").await;
+    until_event_message(&cluster, "ClusterIPOutOfRange", "a").await;
     let events = cluster.events().await;
-    let of_range = events.iter().filter(|(reason, _)| reason == "ClusterIPOutOfRange").count();
-    assert_eq!(of_range, 1, "{events:?}");
+    let out_of_range_events = events.iter().filter(|(reason, _)| reason == "ClusterIPOutOfRange").count();
+    assert_eq!(out_of_range_events, 1, "{events:?}");
 }
 
 #[tokio::test]
-async fn reserved_and_cooling_values_are_not_free_until_their_time_ends() {
+async fn values_are_not_free_until_their_reservation_or_cool_down_expires() {
     let mut registry = Default::default();
-    let cluster = started(&[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
+    let cluster =
+        start_with_gauges(&[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
     let pools: Api<ServicePool> = Api::all(cluster.client.clone());
     let mut reservation = json!({"address": "10.96.0.128", "namespace": "default", "name": "absent"});
     let pool = json!({"metadata": {"name": "gold"},
@@ -152,7 +161,7 @@ async fn reserved_and_cooling_values_are_not_free_until_their_time_ends() {
     assert!(full.message.contains("with 1 reserved and 1 cooling down"), "{}", full.message);
     for (state, count) in [("used", 0), ("free", 0), ("reserved", 1), ("cooling", 1)] {
         let series = format!(r#"service_pool_values{{pool="gold",kind="ipv4",state="{state}"}}"#);
-        assert_eq!(value(&exposition(&registry).unwrap(), &series), Some(count), "{state}");
+        assert_eq!(series_value(&exposition(&registry).unwrap(), &series), Some(count), "{state}");
     }
 
     // No watch event marks the end of a reservation or of a cool-down.

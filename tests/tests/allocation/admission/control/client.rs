@@ -10,7 +10,7 @@ use service_allocators::pools::Value;
 use service_tests::servers::http::{Client, HttpResponse};
 use service_tests::servers::lab::service;
 
-use super::script::{Script, Sequence, Step, Twist, Verb};
+use super::script::{Script, Sequence, Step, Variation, Verb};
 use super::witness::{Attempt, Observation, Values, Witness, revision_of, values_in};
 use crate::admission::{send, services};
 
@@ -44,26 +44,26 @@ impl Record<'_> {
     }
 
     /// Whether kube-apiserver rejected the request because this value was allocated.
-    pub(super) fn was_invalid_for(&self, value: Value) -> bool {
+    pub(super) fn was_rejected_as_allocated(&self, value: Value) -> bool {
         self.code == 422 && self.message.contains(&format!(" {value}: provided "))
     }
 
-    /// Whether the request failed unexpectedly. A failure is expected if the request's `Twist` causes it, if the Service is missing, or if
-    /// the Service already exists.
-    fn was_rejected(&self) -> bool {
-        let is_doomed = matches!(self.step.twist, Twist::Invalid | Twist::Denied);
-        !self.succeeded() && !is_doomed && !matches!(self.code, 404 | 409)
+    /// Whether the request failed unexpectedly. A failure is expected if the request's `Variation` causes it, if the Service is missing,
+    /// or if the Service already exists.
+    fn failed_unexpectedly(&self) -> bool {
+        let is_meant_to_fail = matches!(self.step.variation, Variation::Invalid | Variation::Denied);
+        !self.succeeded() && !is_meant_to_fail && !matches!(self.code, 404 | 409)
     }
 
     /// Returns the *lost attempts*: attempts whose allocations kube-apiserver committed, but whose Service it then failed to store.
     ///
-    /// kube-apiserver does not undo those allocations. A `Twist` can cause a lost attempt. So can kube-apiserver's own cache, if an update
-    /// starts from an outdated Service.
+    /// kube-apiserver does not undo those allocations. A `Variation` can cause a lost attempt. So can kube-apiserver's own cache, if an
+    /// update starts from an outdated Service.
     pub(super) fn lost_attempts(&self) -> &[Attempt] {
         let attempts = &self.observation.attempts;
-        match self.step.twist {
+        match self.step.variation {
             _ if self.step.verb == Verb::Create => &[],
-            Twist::Denied => &[],
+            Variation::Denied => &[],
             _ if self.succeeded() => &attempts[..attempts.len().saturating_sub(1)],
             _ => attempts,
         }
@@ -73,10 +73,10 @@ impl Record<'_> {
 impl fmt::Display for Record<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |values: &Values| values.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-        let Step { verb, twist, service_type, ports, dual_stack, .. } = self.step;
+        let Step { verb, variation, service_type, ports, dual_stack, .. } = self.step;
         write!(f, "{:.2?} {}/{} {verb:?}", self.time, self.script.namespace, self.sequence.name)?;
         if verb != Verb::Delete {
-            write!(f, " {service_type:?} ports={ports} dual={dual_stack} {twist:?}")?;
+            write!(f, " {service_type:?} ports={ports} dual={dual_stack} {variation:?}")?;
         }
         for attempt in &self.observation.attempts {
             write!(f, " (+[{}] -[{}])", list(&attempt.allocated), list(&attempt.released))?;
@@ -93,14 +93,14 @@ pub(super) struct Clients<'a, 'b> {
     ///
     /// A request that was rejected with our components is sent to the bare server as a dry run. The dry run shows whether the bare server
     /// accepts the request, and it keeps the Services of both runs alike.
-    pub(super) mirrored: &'b [Record<'a>],
+    pub(super) earlier_records: &'b [Record<'a>],
 }
 
 impl<'a> Clients<'a, '_> {
     /// Runs the sequences concurrently, and then deletes their Services.
-    pub(super) async fn play(&self, script: &'a Script) -> Vec<Record<'a>> {
+    pub(super) async fn run_script(&self, script: &'a Script) -> Vec<Record<'a>> {
         let finished = tokio::sync::Barrier::new(script.sequences.len());
-        let play_sequence = async |sequence: &'a Sequence| {
+        let run_sequence = async |sequence: &'a Sequence| {
             let client = Client::new(self.witness.target.clone());
             let mut stored = Json::Null;
             let mut records = Vec::new();
@@ -112,7 +112,7 @@ impl<'a> Clients<'a, '_> {
             }
             records
         };
-        join_all(script.sequences.iter().map(play_sequence)).await.into_iter().flatten().collect()
+        join_all(script.sequences.iter().map(run_sequence)).await.into_iter().flatten().collect()
     }
 
     /// Sends one request, and updates `stored` to the resulting Service.
@@ -125,10 +125,11 @@ impl<'a> Clients<'a, '_> {
         stored: &mut Json,
     ) -> Record<'a> {
         let mut step = sequence.steps.get(number).copied().unwrap_or(Step::DELETE);
-        let counterpart = self.mirrored.iter().find(|other| other.is_for(sequence) && other.number == number);
-        let rejected = counterpart.filter(|other| other.was_rejected());
+        let counterpart =
+            self.earlier_records.iter().find(|other| other.is_for(sequence) && other.number == number);
+        let rejected = counterpart.filter(|other| other.failed_unexpectedly());
         if rejected.is_some() {
-            step.twist = Twist::DryRun;
+            step.variation = Variation::DryRun;
         }
         if step.verb == Verb::Apply {
             // An apply cannot remove the ports of another field manager.
@@ -141,7 +142,7 @@ impl<'a> Clients<'a, '_> {
         let path = format!("{}/{}", services(&script.namespace), sequence.name);
 
         tokio::time::sleep(step.pause).await;
-        self.witness.begin(&path, step.twist);
+        self.witness.begin(&path, step.variation);
         let start = self.started.elapsed();
         let reply = send_step(client, &step, &path, &body).await;
         let time = start..self.started.elapsed();
@@ -154,7 +155,7 @@ impl<'a> Clients<'a, '_> {
         let response = reply.json();
         let message =
             response["message"].as_str().unwrap_or_default().to_owned() + " " + &reply.warnings().join("; ");
-        let revision = revision_of(&response).filter(|_| step.twist != Twist::DryRun);
+        let revision = revision_of(&response).filter(|_| step.variation != Variation::DryRun);
         let before = values_in(stored);
         if revision.is_some() && step.verb != Verb::Delete {
             *stored = response;
@@ -180,7 +181,7 @@ impl<'a> Clients<'a, '_> {
 }
 
 async fn send_step(client: &Client, step: &Step, path: &str, body: &Json) -> HttpResponse {
-    let query = if step.twist == Twist::DryRun { "dryRun=All" } else { "" };
+    let query = if step.variation == Variation::DryRun { "dryRun=All" } else { "" };
     let (collection, _) = path.rsplit_once('/').unwrap();
     let (method, url) = match step.verb {
         Verb::Create => ("POST", format!("{collection}?{query}")),

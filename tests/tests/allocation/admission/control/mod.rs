@@ -37,7 +37,7 @@ use self::script::{ADDED_CIDR, SEEDS_PER_SERVER, Script};
 use self::witness::Witness;
 use super::*;
 
-/// The default number of seeds, which is enough for one seed of each theme in the module `script`.
+/// The default number of seeds, which is enough for one seed of each scenario in the module `script`.
 const DEFAULT_SEEDS: u64 = 4;
 const CONCURRENT_SEEDS: usize = 4;
 /// How long kube-apiserver may take to notice that a connection to a replica is closed.
@@ -47,14 +47,14 @@ const RECONNECT: Duration = Duration::from_millis(500);
 async fn prepare<'a, 'b>(
     server: &ApiServer,
     scripts: &[Script],
-    mirrored: &'b [Record<'a>],
+    earlier_records: &'b [Record<'a>],
 ) -> Clients<'a, 'b> {
     let range = json!({"metadata": {"name": "added"}, "spec": {"cidrs": [ADDED_CIDR]}});
     succeed(&server.client, "POST", SERVICE_CIDRS, &range).await;
     for script in scripts {
         namespace(&server.client, &script.namespace, "control").await;
     }
-    Clients { witness: Witness::install(server).await, started: Instant::now(), mirrored }
+    Clients { witness: Witness::install(server).await, started: Instant::now(), earlier_records }
 }
 
 async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'a> {
@@ -67,9 +67,9 @@ async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'
     cluster.synced().await;
 
     let mut run = Run::default();
-    for wave in scripts.chunks(CONCURRENT_SEEDS) {
-        let requests = join_all(wave.iter().map(|script| clients.play(script)));
-        let (records, outages) = tokio::join!(requests, kill_replicas(&cluster, wave, clients.started));
+    for batch in scripts.chunks(CONCURRENT_SEEDS) {
+        let requests = join_all(batch.iter().map(|script| clients.run_script(script)));
+        let (records, outages) = tokio::join!(requests, kill_replicas(&cluster, batch, clients.started));
         run.records.extend(records.into_iter().flatten());
         run.outages.extend(outages);
         // Wait for a fixed time, because there is no signal that the ledger has finished its repairs and emitted all its Events.
@@ -104,13 +104,13 @@ async fn kill_replicas(cluster: &Cluster, scripts: &[Script], started: Instant) 
     outages
 }
 
-async fn run_bare<'a>(variable: &str, scripts: &'a [Script], mirrored: &[Record<'a>]) -> Run<'a> {
+async fn run_bare<'a>(variable: &str, scripts: &'a [Script], earlier_records: &[Record<'a>]) -> Run<'a> {
     let mut server =
         ApiServer::real(require::variable(variable).into(), &server_options(CIDRS)).await.unwrap();
-    let clients = prepare(&server, scripts, mirrored).await;
+    let clients = prepare(&server, scripts, earlier_records).await;
     let mut run = Run::default();
-    for wave in scripts.chunks(CONCURRENT_SEEDS) {
-        let records = join_all(wave.iter().map(|script| clients.play(script))).await;
+    for batch in scripts.chunks(CONCURRENT_SEEDS) {
+        let records = join_all(batch.iter().map(|script| clients.run_script(script))).await;
         run.records.extend(records.into_iter().flatten());
         run.leaks.extend(remains::leaks(&mut server).await);
     }

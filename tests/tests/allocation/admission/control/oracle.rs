@@ -10,7 +10,7 @@ use service_allocators::pools::{Kind, Value};
 use super::client::Record;
 use super::exemptions::Exemption;
 use super::remains::{Leak, Warning};
-use super::script::{Pool, Sequence, Twist, Verb};
+use super::script::{Pool, Sequence, Variation, Verb};
 use super::witness::Values;
 
 /// According to the manual, a failed request may keep its values claimed for this long.
@@ -52,8 +52,10 @@ impl<'a> Run<'a> {
 
     /// Returns an exemption for each request that would count as a fault if it were not exempt.
     pub(super) fn exemptions(&self, bare: &Self) -> Vec<Exemption> {
-        let outcomes = self.differing(bare).filter_map(|(ours, _)| self.exemption_for_outcome(ours));
-        let placements = self.misplacing().filter_map(|record| self.exemption_for_placement(record));
+        let outcomes =
+            self.records_with_different_codes(bare).filter_map(|(ours, _)| self.exemption_for_outcome(ours));
+        let placements =
+            self.records_with_misplaced_values().filter_map(|record| self.exemption_for_placement(record));
         outcomes.chain(placements).collect()
     }
 
@@ -121,27 +123,30 @@ impl<'a> Run<'a> {
     }
 
     fn false_events(&self) -> Vec<String> {
-        let untrue = self.warnings.iter().filter(|warning| warning.is_ours && !self.is_justified(warning));
-        untrue
+        let unjustified =
+            self.warnings.iter().filter(|warning| warning.is_ours && !self.is_justified(warning));
+        unjustified
             .map(|warning| format!("false Event: {warning:?}{}", self.last_use(&warning.values())))
             .collect()
     }
 
     fn is_justified(&self, warning: &Warning) -> bool {
         let candidates: Values = match &*warning.reason {
-            "ClusterIPNotAllocated" => self.unprotected(),
+            "ClusterIPNotAllocated" => self.freed_while_in_use(),
             "IPAddressNotAllocated" | "IPAddressWrongReference" => self.leaked_by_server(Duration::MAX),
             "OutsidePool" | "PoolFallback" | "ExclusivePoolViolated" => {
                 self.records.iter().flat_map(misplaced).collect()
             }
-            "EightyPercentUsed" | "NinetyPercentUsed" | "Full" => return self.was_filling(&warning.object),
+            "EightyPercentUsed" | "NinetyPercentUsed" | "Full" => {
+                return self.reached_eighty_percent(&warning.object);
+            }
             _ => return false,
         };
         !candidates.is_disjoint(&warning.values())
     }
 
     /// Returns the values that kube-apiserver may have freed while a Service still had them, for longer than is normal during an update.
-    fn unprotected(&self) -> Values {
+    fn freed_while_in_use(&self) -> Values {
         let mut values = self.repaired_by_server(&["IPAddressWrongReference"]);
         for record in &self.records {
             values.extend(record.lost_attempts().iter().flat_map(|attempt| &attempt.released));
@@ -153,19 +158,22 @@ impl<'a> Run<'a> {
     }
 
     /// Whether the demand for a pool ever reached 80% of the pool's size.
-    fn was_filling(&self, name: &str) -> bool {
+    fn reached_eighty_percent(&self, name: &str) -> bool {
         self.records.iter().filter(|record| record.script.namespace == name).any(|record| {
             KINDS.into_iter().any(|kind| 5 * self.demand(record, kind) >= 4 * record.script.pool.size(kind))
         })
     }
 
     /// The requests that ended differently on the bare server, each paired with the bare server's record of the same request.
-    fn differing<'r>(&'r self, bare: &'r Self) -> impl Iterator<Item = (&'r Record<'a>, &'r Record<'a>)> {
+    fn records_with_different_codes<'r>(
+        &'r self,
+        bare: &'r Self,
+    ) -> impl Iterator<Item = (&'r Record<'a>, &'r Record<'a>)> {
         self.records.iter().zip(&bare.records).filter(|(ours, bare)| ours.code != bare.code)
     }
 
     fn differences(&self, bare: &Self) -> Vec<String> {
-        self.differing(bare)
+        self.records_with_different_codes(bare)
             .filter(|(ours, _)| self.exemption_for_outcome(ours).is_none())
             .map(|(ours, bare)| format!("different outcome: {ours}\n    bare: {bare}"))
             .collect()
@@ -173,29 +181,30 @@ impl<'a> Run<'a> {
 
     fn exemption_for_outcome(&self, record: &Record<'_>) -> Option<Exemption> {
         let pool = &record.script.pool;
-        let is_confined = record.sequence.is_member && !pool.allows_fallback;
-        let is_full = is_confined && KINDS.into_iter().any(|kind| self.is_short(record, kind));
+        let must_use_pool = record.sequence.is_member && !pool.allows_fallback;
+        let is_full = must_use_pool && KINDS.into_iter().any(|kind| self.demand_exceeds_pool(record, kind));
         // The webhook cannot know whether a value has leaked, so it may choose such a value, add a warning, and leave the rejection to
         // kube-apiserver.
         let gives_reason = record.code == 403 || (!record.succeeded() && record.has_warning);
         // If the call to our mutating webhook fails, kube-apiserver chooses the values itself, and our validating webhook may have to
         // reject them.
-        let was_allocated = !record.observation.attempts.is_empty() || record.step.twist == Twist::DryRun;
+        let was_allocated =
+            !record.observation.attempts.is_empty() || record.step.variation == Variation::DryRun;
         if gives_reason && self.lost_its_reservation(record) {
             Some(Exemption::LostReservation)
         } else if gives_reason && is_full {
             Some(Exemption::RejectedByFullPool)
-        } else if record.code == 403 && was_allocated && self.met_outage(record) {
+        } else if record.code == 403 && was_allocated && self.overlaps_outage(record) {
             Some(Exemption::RejectedInOutage)
-        } else if self.met_slow_release(record) {
+        } else if self.failed_on_slow_release(record) {
             Some(Exemption::SlowRelease)
         } else {
-            self.met_lost_rejection(record).then_some(Exemption::LostRejection)
+            self.failed_on_lost_rejection(record).then_some(Exemption::LostRejection)
         }
     }
 
     /// A documented limit: no watch shows when a port is freed, so an overloaded server can reject one of a pool's last ports.
-    fn met_slow_release(&self, request: &Record<'_>) -> bool {
+    fn failed_on_slow_release(&self, request: &Record<'_>) -> bool {
         let is_pool_port = |value: &Value| value.kind() == Kind::Port && request.script.pool.contains(*value);
         let is_slow_release = |other: &Record<'_>| {
             other.time.start + RELEASE_DELAY < other.time.end
@@ -203,20 +212,20 @@ impl<'a> Run<'a> {
                 && other.before.difference(&other.after).any(is_pool_port)
         };
         matches!(request.code, 422 | 500)
-            && self.is_short(request, Kind::Port)
+            && self.demand_exceeds_pool(request, Kind::Port)
             && self.records.iter().any(is_slow_release)
     }
 
     /// A documented limit: if a replica dies while it rejects an update, the values leak although the webhook's Lease records them as free.
     /// The webhook may choose such a value again only if it is in a pool.
-    fn met_lost_rejection(&self, request: &Record<'_>) -> bool {
+    fn failed_on_lost_rejection(&self, request: &Record<'_>) -> bool {
         let pool = &request.script.pool;
         let interrupted = self
             .records
             .iter()
-            .filter(|other| other.time.start <= request.time.end && self.met_outage(other));
+            .filter(|other| other.time.start <= request.time.end && self.overlaps_outage(other));
         let mut leaked = interrupted.flat_map(Record::lost_attempts).flat_map(|attempt| &attempt.allocated);
-        leaked.any(|value| pool.contains(*value) && request.was_invalid_for(*value))
+        leaked.any(|value| pool.contains(*value) && request.was_rejected_as_allocated(*value))
     }
 
     /// Whether kube-apiserver had leaked a value that is reserved for the request's Service. Such a Service is rejected instead of getting
@@ -227,17 +236,19 @@ impl<'a> Run<'a> {
         record.sequence.name == Pool::OWNER && record.script.pool.reserved.iter().any(is_lost)
     }
 
-    fn met_outage(&self, record: &Record<'_>) -> bool {
+    fn overlaps_outage(&self, record: &Record<'_>) -> bool {
         self.outages.iter().any(|outage| overlap(outage, &record.time))
     }
 
     /// The values on the wrong side of a pool's boundary. Without this check, a webhook that does nothing would pass.
     fn misplacements(&self) -> Vec<String> {
-        let faults = self.misplacing().filter(|record| self.exemption_for_placement(record).is_none());
+        let faults = self
+            .records_with_misplaced_values()
+            .filter(|record| self.exemption_for_placement(record).is_none());
         faults.map(|record| format!("misplaced: {record}")).collect()
     }
 
-    fn misplacing(&self) -> impl Iterator<Item = &Record<'a>> {
+    fn records_with_misplaced_values(&self) -> impl Iterator<Item = &Record<'a>> {
         self.records.iter().filter(|record| !misplaced(record).is_empty())
     }
 
@@ -248,9 +259,9 @@ impl<'a> Run<'a> {
             let demand = self.demand(record, kind) + self.lost_choices(record, kind);
             record.step.needs(kind) > 0 && demand > record.script.pool.size(kind)
         };
-        if may_fall_back && kinds().all(|kind| self.is_short(record, kind)) {
+        if may_fall_back && kinds().all(|kind| self.demand_exceeds_pool(record, kind)) {
             Some(Exemption::FallbackFromFullPool)
-        } else if self.met_outage(record) {
+        } else if self.overlaps_outage(record) {
             Some(Exemption::MisplacedInOutage)
         } else {
             (may_fall_back && kinds().all(looks_full)).then_some(Exemption::LostChoice)
@@ -268,12 +279,12 @@ impl<'a> Run<'a> {
                 && other.step.verb != Verb::Create
                 && other.time.start < request.time.start
                 && !other.has_warning
-                && self.met_outage(other)
+                && self.overlaps_outage(other)
         });
         interrupted.flat_map(misplaced).filter(|value| value.kind() == kind).count()
     }
 
-    fn is_short(&self, record: &Record<'_>, kind: Kind) -> bool {
+    fn demand_exceeds_pool(&self, record: &Record<'_>, kind: Kind) -> bool {
         record.step.needs(kind) > 0 && self.demand(record, kind) > record.script.pool.size(kind)
     }
 
@@ -283,28 +294,29 @@ impl<'a> Run<'a> {
         let pool = &request.script.pool;
         let mut unavailable = self.leaked_by_server(request.time.end);
         unavailable.extend(&pool.reserved);
-        let rest = if pool.cool_down.is_zero() { RELEASE_DELAY } else { pool.cool_down + 2 * RELEASE_DELAY };
+        let reuse_delay =
+            if pool.cool_down.is_zero() { RELEASE_DELAY } else { pool.cool_down + 2 * RELEASE_DELAY };
         for record in &self.records {
             // A request waits until a recently released value is usable, but it does not wait for a cool-down to end.
-            let resting = record.time.start..record.time.end + rest;
-            if resting.contains(&request.time.end) {
+            let unusable_period = record.time.start..record.time.end + reuse_delay;
+            if unusable_period.contains(&request.time.end) {
                 unavailable.extend(&record.before - &record.after);
             }
         }
         unavailable.retain(|value| value.kind() == kind && pool.contains(*value));
         let members = request.script.sequences.iter().filter(|sequence| sequence.is_member);
-        unavailable.len() + members.map(|member| self.most_needed(member, request, kind)).sum::<usize>()
+        unavailable.len() + members.map(|member| self.peak_demand_of(member, request, kind)).sum::<usize>()
     }
 
     /// The largest number of values that a Service held or requested during `request`.
-    fn most_needed(&self, member: &Sequence, request: &Record<'_>, kind: Kind) -> usize {
-        let own = || self.records.iter().filter(|record| record.is_for(member));
-        let previous = own().rfind(|record| record.time.end < request.time.start);
+    fn peak_demand_of(&self, member: &Sequence, request: &Record<'_>, kind: Kind) -> usize {
+        let member_records = || self.records.iter().filter(|record| record.is_for(member));
+        let previous = member_records().rfind(|record| record.time.end < request.time.start);
         let held =
             previous.map_or(0, |record| record.after.iter().filter(|value| value.kind() == kind).count());
-        let concurrent = own().filter(|record| {
-            let lingers = !record.succeeded() && record.step.twist != Twist::DryRun;
-            let end = if lingers { record.time.end + CLAIM_LIFETIME } else { record.time.end };
+        let concurrent = member_records().filter(|record| {
+            let keeps_claim = !record.succeeded() && record.step.variation != Variation::DryRun;
+            let end = if keeps_claim { record.time.end + CLAIM_LIFETIME } else { record.time.end };
             overlap(&(record.time.start..end), &request.time)
         });
         concurrent.map(|record| record.step.needs(kind)).fold(held, usize::max)

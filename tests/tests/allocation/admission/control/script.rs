@@ -30,7 +30,7 @@ pub(super) enum Verb {
 
 /// The variation or fault that applies to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Twist {
+pub(super) enum Variation {
     Plain,
     DryRun,
     /// kube-apiserver rejects the request as invalid after it has allocated the values.
@@ -58,7 +58,7 @@ pub(super) enum Type {
 pub(super) struct Step {
     pub(super) pause: Duration,
     pub(super) verb: Verb,
-    pub(super) twist: Twist,
+    pub(super) variation: Variation,
     pub(super) service_type: Type,
     pub(super) ports: usize,
     pub(super) dual_stack: bool,
@@ -68,7 +68,7 @@ impl Step {
     pub(super) const DELETE: Self = Self {
         pause: Duration::ZERO,
         verb: Verb::Delete,
-        twist: Twist::Plain,
+        variation: Variation::Plain,
         service_type: Type::ExternalName,
         ports: 0,
         dual_stack: false,
@@ -86,7 +86,7 @@ impl Step {
         if self.service_type == Type::LoadBalancer {
             spec["externalTrafficPolicy"] = "Local".into();
         }
-        if self.twist == Twist::Invalid {
+        if self.variation == Variation::Invalid {
             spec["loadBalancerSourceRanges"] = json!(["10.0.0.1"]);
         }
         spec
@@ -160,8 +160,8 @@ pub(super) struct Sequence {
     pub(super) steps: Vec<Step>,
 }
 
-/// The scenario that a seed concentrates on. An even mixture of all operations would rarely put any one mechanism under pressure.
-struct Theme {
+/// The mix of operations that a seed concentrates on. An even mixture of all operations would rarely put any one mechanism under pressure.
+struct Scenario {
     members: usize,
     address_bits: u8,
     ports: u16,
@@ -169,65 +169,65 @@ struct Theme {
     /// If set, every Service is created with this type, so that it gets its values from a later update and not from the create.
     initial_type: Option<Type>,
     types: &'static [Type],
-    twists: &'static [Twist],
+    variations: &'static [Variation],
     has_retrying_client: bool,
     kills_replica: bool,
 }
 
-const MIXED: Theme = Theme {
+const MIXED: Scenario = Scenario {
     members: 4,
     address_bits: 4,
     ports: MAX_PORTS,
     fewest_service_ports: 1,
     initial_type: None,
     types: &[Type::ExternalName, Type::ClusterIP, Type::NodePort, Type::LoadBalancer],
-    twists: &[
-        Twist::Plain,
-        Twist::Plain,
-        Twist::DryRun,
-        Twist::Invalid,
-        Twist::Denied,
-        Twist::Slow,
-        Twist::MeetsPatch,
-        Twist::MeetsDelete,
+    variations: &[
+        Variation::Plain,
+        Variation::Plain,
+        Variation::DryRun,
+        Variation::Invalid,
+        Variation::Denied,
+        Variation::Slow,
+        Variation::MeetsPatch,
+        Variation::MeetsDelete,
     ],
     has_retrying_client: false,
     kills_replica: false,
 };
 
-const THEMES: [Theme; 4] = [
+const SCENARIOS: [Scenario; 4] = [
     // Updates that are repeated after a conflict.
-    Theme {
+    Scenario {
         members: 3,
         ports: 16,
         types: &[Type::ClusterIP, Type::NodePort, Type::ExternalName],
-        twists: &[Twist::Plain, Twist::MeetsPatch, Twist::MeetsPatch],
+        variations: &[Variation::Plain, Variation::MeetsPatch, Variation::MeetsPatch],
         ..MIXED
     },
     // A client that retries an invalid update, in a pool that has just enough ports for all its members.
-    Theme {
+    Scenario {
         members: 1,
         ports: 6,
         initial_type: Some(Type::ExternalName),
         fewest_service_ports: 2,
         types: &[Type::ExternalName, Type::LoadBalancer],
-        twists: &[Twist::Plain],
+        variations: &[Variation::Plain],
         has_retrying_client: true,
         ..MIXED
     },
     // Slow updates that compete for too few addresses.
-    Theme {
+    Scenario {
         members: 6,
         address_bits: 2,
         initial_type: Some(Type::ExternalName),
         types: &[Type::ExternalName, Type::ClusterIP],
-        twists: &[Twist::Slow],
+        variations: &[Variation::Slow],
         ..MIXED
     },
-    Theme { kills_replica: true, ..MIXED },
+    Scenario { kills_replica: true, ..MIXED },
 ];
 
-impl Theme {
+impl Scenario {
     fn pool(&self, slot: u16, rng: &mut StdRng) -> Pool {
         let range = if rng.random_bool(0.7) { 97 } else { 96 };
         let networks: [IpNet; 2] = [
@@ -262,7 +262,7 @@ impl Theme {
             let step = Step {
                 pause: Duration::from_millis(*pauses.choose(rng).unwrap()),
                 verb: *verbs.choose(rng).unwrap(),
-                twist: *self.twists.choose(rng).unwrap(),
+                variation: *self.variations.choose(rng).unwrap(),
                 service_type: self
                     .initial_type
                     .filter(|_| stored_type.is_none())
@@ -273,10 +273,10 @@ impl Theme {
             steps.push(step);
             // Whether a Service outlives the other client's delete depends on the verb, so the script deletes the Service again to reach a
             // known state.
-            if step.twist == Twist::MeetsDelete || rng.random_bool(0.1) {
+            if step.variation == Variation::MeetsDelete || rng.random_bool(0.1) {
                 steps.push(Step::DELETE);
                 stored_type = None;
-            } else if !matches!(step.twist, Twist::DryRun | Twist::Invalid | Twist::Denied) {
+            } else if !matches!(step.variation, Variation::DryRun | Variation::Invalid | Variation::Denied) {
                 stored_type = Some(step.service_type);
             }
         }
@@ -290,7 +290,7 @@ fn retrying_client() -> Sequence {
     let retry = Step {
         pause: Duration::from_millis(700),
         verb: Verb::Patch,
-        twist: Twist::Invalid,
+        variation: Variation::Invalid,
         service_type: Type::NodePort,
         ..create
     };
@@ -313,18 +313,18 @@ impl Script {
     pub(super) fn generate(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let slot = u16::try_from(seed % u64::from(SEEDS_PER_SERVER)).unwrap();
-        let theme = &THEMES[usize::from(slot) % THEMES.len()];
-        let members = (0..theme.members).map(|number| (format!("member-{number}"), true));
+        let scenario = &SCENARIOS[usize::from(slot) % SCENARIOS.len()];
+        let members = (0..scenario.members).map(|number| (format!("member-{number}"), true));
         let sequences = members
             .chain([("outsider".to_owned(), false)])
-            .map(|(name, is_member)| Sequence { name, is_member, steps: theme.steps(&mut rng) })
-            .chain(theme.has_retrying_client.then(retrying_client))
+            .map(|(name, is_member)| Sequence { name, is_member, steps: scenario.steps(&mut rng) })
+            .chain(scenario.has_retrying_client.then(retrying_client))
             .collect();
         Self {
             namespace: format!("seed-{seed}"),
-            pool: theme.pool(slot, &mut rng),
+            pool: scenario.pool(slot, &mut rng),
             sequences,
-            kill_after: theme.kills_replica.then(|| Duration::from_millis(rng.random_range(0..2000))),
+            kill_after: scenario.kills_replica.then(|| Duration::from_millis(rng.random_range(0..2000))),
         }
     }
 }

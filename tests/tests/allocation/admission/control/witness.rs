@@ -12,22 +12,22 @@ use service_allocators::pools::Value;
 use service_tests::servers::api_server::ApiServer;
 use service_tests::servers::http::{Client, Target};
 
-use super::script::Twist;
+use super::script::Variation;
 use crate::admission::{services, test_webhook};
 
 const DELAY: Duration = Duration::from_millis(600);
 /// The field manager of the conflicting patch.
-const RIVAL: &str = "rival";
+const OTHER_MANAGER: &str = "rival";
 
 pub(super) type Values = BTreeSet<Value>;
 
 /// The cluster IPs and node ports of a Service.
 pub(super) fn values_in(service: &Json) -> Values {
     let spec = &service["spec"];
-    let each = |field: &str| spec[field].as_array().into_iter().flatten();
-    let ports = each("ports").map(|port| &port["nodePort"]).chain([&spec["healthCheckNodePort"]]);
+    let array_items = |field: &str| spec[field].as_array().into_iter().flatten();
+    let ports = array_items("ports").map(|port| &port["nodePort"]).chain([&spec["healthCheckNodePort"]]);
     let ports = ports.filter_map(Json::as_u64).map(|port| Value::Port(port.try_into().unwrap()));
-    each("clusterIPs").filter_map(|address| Value::parse(address.as_str()?)).chain(ports).collect()
+    array_items("clusterIPs").filter_map(|address| Value::parse(address.as_str()?)).chain(ports).collect()
 }
 
 /// One pass of a request through admission.
@@ -40,7 +40,7 @@ pub(super) struct Attempt {
 /// The record of what happened to a request inside the API server.
 #[derive(Debug)]
 pub(super) struct Observation {
-    twist: Twist,
+    variation: Variation,
     pub(super) attempts: Vec<Attempt>,
     /// The revision at which the other client deleted the Service.
     pub(super) deleted_at: Option<u64>,
@@ -67,8 +67,8 @@ impl Witness {
     }
 
     /// Starts to observe a request for the Service at `path`.
-    pub(super) fn begin(&self, path: &str, twist: Twist) {
-        let observation = Observation { twist, attempts: Vec::new(), deleted_at: None };
+    pub(super) fn begin(&self, path: &str, variation: Variation) {
+        let observation = Observation { variation, attempts: Vec::new(), deleted_at: None };
         self.requests.lock().insert(path.to_owned(), observation);
     }
 
@@ -76,31 +76,34 @@ impl Witness {
         self.requests.lock().remove(path).unwrap()
     }
 
-    /// Records an attempt. Returns the twist of its request, and whether it is the first attempt.
-    fn record(&self, path: &str, request: &Json) -> Option<(Twist, bool)> {
-        if request["dryRun"] == true || request["options"]["fieldManager"] == RIVAL {
+    /// Records an attempt. Returns the variation of its request, and whether it is the first attempt.
+    fn record(&self, path: &str, request: &Json) -> Option<(Variation, bool)> {
+        if request["dryRun"] == true || request["options"]["fieldManager"] == OTHER_MANAGER {
             return None;
         }
         let mut requests = self.requests.lock();
         let observation = requests.get_mut(path)?;
         let (old, new) = (values_in(&request["oldObject"]), values_in(&request["object"]));
         observation.attempts.push(Attempt { allocated: &new - &old, released: &old - &new });
-        Some((observation.twist, observation.attempts.len() == 1))
+        Some((observation.variation, observation.attempts.len() == 1))
     }
 
     async fn review(self, request: Json) -> Json {
         let [namespace, name] = ["namespace", "name"].map(|field| request[field].as_str().unwrap());
         let path = format!("{}/{name}", services(namespace));
-        let rival = Client::new(self.target.clone());
+        let other_client = Client::new(self.target.clone());
         match self.record(&path, &request) {
-            Some((Twist::Denied, _)) => return json!({"allowed": false}),
-            Some((Twist::Slow, _)) => tokio::time::sleep(DELAY).await,
-            Some((Twist::MeetsPatch, true)) => {
-                let patch = json!({"metadata": {"annotations": {RIVAL: request["uid"]}}});
-                rival.call("PATCH", &format!("{path}?fieldManager={RIVAL}"), &patch).await.unwrap();
+            Some((Variation::Denied, _)) => return json!({"allowed": false}),
+            Some((Variation::Slow, _)) => tokio::time::sleep(DELAY).await,
+            Some((Variation::MeetsPatch, true)) => {
+                let patch = json!({"metadata": {"annotations": {OTHER_MANAGER: request["uid"]}}});
+                other_client
+                    .call("PATCH", &format!("{path}?fieldManager={OTHER_MANAGER}"), &patch)
+                    .await
+                    .unwrap();
             }
-            Some((Twist::MeetsDelete, true)) => {
-                let (_, deleted) = rival.call("DELETE", &path, &Json::Null).await.unwrap();
+            Some((Variation::MeetsDelete, true)) => {
+                let (_, deleted) = other_client.call("DELETE", &path, &Json::Null).await.unwrap();
                 if let Some(observation) = self.requests.lock().get_mut(&path) {
                     observation.deleted_at = revision_of(&deleted);
                 }
