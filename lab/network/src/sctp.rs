@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_become_listeners_and_streams() {
+    fn sockets_work_through_the_tcp_listener_and_stream_types() {
         assert_eq!(round_trip(ipproto::TCP).unwrap(), "hello");
         match round_trip(ipproto::SCTP) {
             Ok(received) => assert_eq!(received, "hello"),

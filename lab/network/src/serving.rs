@@ -69,12 +69,12 @@ pub(crate) struct Listen {
     /// How the port responds.
     pub response_mode: ResponseMode,
     /// The path and query that replace the path and query of every request (`--http-override`).
-    pub instead: Option<String>,
+    pub http_override: Option<String>,
 }
 
 impl Listen {
     fn new(protocol: Protocol, port: u16, response_mode: ResponseMode) -> Self {
-        Self { protocol, port, response_mode, instead: None }
+        Self { protocol, port, response_mode, http_override: None }
     }
 
     /// Returns the transport protocol and the port number. Two servers in one pod cannot have the same pair.
@@ -86,7 +86,7 @@ impl Listen {
 /// Returns the ports on which a container listens, without duplicates.
 pub(crate) fn listens(container: &Value) -> Vec<Listen> {
     let mut seen = BTreeSet::new();
-    let mut all = agnhost(container).unwrap_or_else(|| named(container));
+    let mut all = agnhost(container).unwrap_or_else(|| declared_ports(container));
     all.retain(|listen| seen.insert(listen.socket()));
     all
 }
@@ -100,7 +100,7 @@ pub(crate) fn container_port(container: &Value, port: &Value) -> Option<u16> {
                 number
             } else {
                 let ports = container.get("ports").and_then(Value::as_array)?;
-                ports.iter().find(|of| of["name"] == *text)?.get("containerPort")?.as_u64()?
+                ports.iter().find(|declared| declared["name"] == *text)?.get("containerPort")?.as_u64()?
             }
         }
     };
@@ -129,22 +129,22 @@ pub(crate) fn undeclared(container: &Value, labels: &Value, services: &[Value]) 
     let targets = specs.filter_map(|spec| spec["ports"].as_array()).flatten();
     let probed = probes(container, "httpGet").chain(probes(container, "tcpSocket"));
     targets
-        .filter_map(|port| server(container, &port["targetPort"], port["protocol"].as_str()))
-        .chain(probed.filter_map(|probe| server(container, &probe["port"], None)))
+        .filter_map(|port| listener_for_port(container, &port["targetPort"], port["protocol"].as_str()))
+        .chain(probed.filter_map(|probe| listener_for_port(container, &probe["port"], None)))
         .collect()
 }
 
 /// The declared ports of a container, and the port of an emulated image.
-fn named(container: &Value) -> Vec<Listen> {
+fn declared_ports(container: &Value) -> Vec<Listen> {
     let ports = container["ports"].as_array().into_iter().flatten();
     ports
-        .filter_map(|port| server(container, &port["containerPort"], port["protocol"].as_str()))
-        .chain(emulated(container))
+        .filter_map(|port| listener_for_port(container, &port["containerPort"], port["protocol"].as_str()))
+        .chain(emulated_server(container))
         .collect()
 }
 
 /// Returns the emulated server if the container's image is one of the images that Kubernetes' tutorials use.
-fn emulated(container: &Value) -> Option<Listen> {
+fn emulated_server(container: &Value) -> Option<Listen> {
     match name_of_image(container["image"].as_str()?) {
         "echoserver" => Some(Listen::new(Protocol::Http, 8080, ResponseMode::ClientAddress)),
         "serve_hostname" | "serve-hostname" => {
@@ -154,7 +154,7 @@ fn emulated(container: &Value) -> Option<Listen> {
     }
 }
 
-fn server(container: &Value, port: &Value, protocol: Option<&str>) -> Option<Listen> {
+fn listener_for_port(container: &Value, port: &Value, protocol: Option<&str>) -> Option<Listen> {
     let port = container_port(container, port)?;
     let protocol = match protocol.unwrap_or("TCP") {
         "TCP" if uses_tls(container, port) => Protocol::Https,
@@ -166,7 +166,7 @@ fn server(container: &Value, port: &Value, protocol: Option<&str>) -> Option<Lis
     Some(Listen::new(
         protocol,
         port,
-        emulated(container).map_or(ResponseMode::Hello, |own| own.response_mode),
+        emulated_server(container).map_or(ResponseMode::Hello, |emulation| emulation.response_mode),
     ))
 }
 
@@ -198,9 +198,9 @@ impl<'a> Arguments<'a> {
     /// A flag's value, written `--name=value` or `--name value`.
     fn flag(&self, name: &str) -> Option<&'a str> {
         let joined = |word: &&'a str| word.trim_start_matches('-').strip_prefix(name)?.strip_prefix('=');
-        let alone = |place: usize| self.0.get(place + 1).copied();
+        let value_after = |place: usize| self.0.get(place + 1).copied();
         let place = self.0.iter().position(|word| word.trim_start_matches('-') == name);
-        self.0.iter().find_map(joined).or_else(|| alone(place?))
+        self.0.iter().find_map(joined).or_else(|| value_after(place?))
     }
 
     /// Returns the value of a port flag, or `None` if the port is disabled.
@@ -228,13 +228,17 @@ fn agnhost(container: &Value) -> Option<Vec<Listen>> {
     let words = Arguments::of(container);
     Some(match words.0.first() {
         Some(&"netexec") => {
-            let instead = words.flag("http-override").map(str::to_owned);
+            let http_override = words.flag("http-override").map(str::to_owned);
             let secure = words.flag("tls-cert-file").is_some_and(|file| !file.is_empty());
             let http = if secure { Protocol::Https } else { Protocol::Http };
-            let of = |protocol| move |port| Listen::new(protocol, port, ResponseMode::Netexec);
-            let http = words.port("http-port", 8080).map(of(http)).map(|listen| Listen { instead, ..listen });
-            let udp = words.port("udp-port", 8081).map(of(Protocol::Udp));
-            let sctp = words.flag("sctp-port").and_then(|port| port.parse().ok()).map(of(Protocol::Sctp));
+            let listener_with = |protocol| move |port| Listen::new(protocol, port, ResponseMode::Netexec);
+            let http = words
+                .port("http-port", 8080)
+                .map(listener_with(http))
+                .map(|listen| Listen { http_override, ..listen });
+            let udp = words.port("udp-port", 8081).map(listener_with(Protocol::Udp));
+            let sctp =
+                words.flag("sctp-port").and_then(|port| port.parse().ok()).map(listener_with(Protocol::Sctp));
             [http, udp, sctp].into_iter().flatten().collect()
         }
         Some(&"serve-hostname") => {
@@ -255,7 +259,7 @@ fn agnhost(container: &Value) -> Option<Vec<Listen>> {
             vec![Listen::new(Protocol::Tcp, port, ResponseMode::Reset)]
         }
         Some(&"pause") | None => Vec::new(),
-        Some(_) => named(container),
+        Some(_) => declared_ports(container),
     })
 }
 
@@ -267,15 +271,15 @@ fn porter(container: &Value) -> Vec<Listen> {
         ("SERVE_SCTP_PORT_", Protocol::Sctp),
     ];
     let variables = container.get("env").and_then(Value::as_array).into_iter().flatten();
-    let one = |variable: &Value| {
+    let parse_variable = |variable: &Value| {
         let name = variable.get("name")?.as_str()?;
-        let of =
+        let parse_name =
             |(prefix, protocol): (&str, Protocol)| Some((name.strip_prefix(prefix)?.parse().ok()?, protocol));
-        let (port, protocol) = KINDS.into_iter().find_map(of)?;
+        let (port, protocol) = KINDS.into_iter().find_map(parse_name)?;
         let text = variable.get("value").and_then(Value::as_str).unwrap_or_default();
         Some(Listen::new(protocol, port, ResponseMode::Text(text.to_owned())))
     };
-    variables.filter_map(one).collect()
+    variables.filter_map(parse_variable).collect()
 }
 
 #[cfg(test)]
@@ -318,8 +322,10 @@ mod tests {
         #[case] container: Value,
         #[case] expected: &[(Protocol, u16, ResponseMode)],
     ) {
-        let found: Vec<_> =
-            listens(&container).into_iter().map(|of| (of.protocol, of.port, of.response_mode)).collect();
+        let found: Vec<_> = listens(&container)
+            .into_iter()
+            .map(|entry| (entry.protocol, entry.port, entry.response_mode))
+            .collect();
         assert_eq!(found, expected);
     }
 
@@ -330,7 +336,7 @@ mod tests {
     #[case(json!([{"image": "x"}, {"image": "agnhost", "args": ["netexec"]}]), &[])]
     #[case(json!([{"image": "agnhost", "args": ["pause"]}]), &[])]
     #[case(json!([{"image": "busybox", "args": ["httpd"]}]), &[])]
-    fn only_a_pod_without_ports_follows_its_services(
+    fn only_a_pod_without_declared_ports_listens_on_the_target_ports_of_its_services(
         #[case] containers: Value,
         #[case] expected: &[(Protocol, u16)],
     ) {
@@ -351,7 +357,7 @@ mod tests {
     #[test]
     fn http_override_is_parsed() {
         let container = json!({"image": "agnhost", "args": ["netexec", "--http-override=/echo?msg=x"]});
-        assert_eq!(listens(&container)[0].instead.as_deref(), Some("/echo?msg=x"));
+        assert_eq!(listens(&container)[0].http_override.as_deref(), Some("/echo?msg=x"));
     }
 
     #[rstest]

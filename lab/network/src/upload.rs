@@ -49,18 +49,19 @@ pub(crate) fn boundary(content_type: &str) -> Option<&str> {
 pub(crate) fn field(form: &Bytes, boundary: &str, name: &str) -> Option<Bytes> {
     let delimiter = format!("--{boundary}");
     let wanted = format!("name=\"{name}\"");
-    let mut at = memchr::memmem::find(form, delimiter.as_bytes())? + delimiter.len();
+    let mut offset = memchr::memmem::find(form, delimiter.as_bytes())? + delimiter.len();
     let delimiter = format!("\r\n{delimiter}");
     loop {
-        let part = form.get(at..).filter(|part| part.starts_with(b"\r\n"))?;
+        let part = form.get(offset..).filter(|part| part.starts_with(b"\r\n"))?;
         let length = memchr::memmem::find(part, delimiter.as_bytes())?;
-        let head = memchr::memmem::find(part, b"\r\n\r\n").filter(|head| *head < length)?;
-        let headers = String::from_utf8_lossy(&part[..head]);
+        let headers_end =
+            memchr::memmem::find(part, b"\r\n\r\n").filter(|headers_end| *headers_end < length)?;
+        let headers = String::from_utf8_lossy(&part[..headers_end]);
         let mut words = headers.split([';', '\r', '\n']).map(str::trim);
         if words.any(|word| word == wanted) {
-            return Some(form.slice(at + head + 4..at + length));
+            return Some(form.slice(offset + headers_end + 4..offset + length));
         }
-        at += length + delimiter.len();
+        offset += length + delimiter.len();
     }
 }
 
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_kept_up_to_a_size() {
+    fn uploads_are_stored_until_the_size_limit_is_reached() {
         let uploads = Uploads::default();
         assert_eq!(uploads.keep(Bytes::from("a")), Ok("upload1".to_owned()));
         assert_eq!(uploads.keep(Bytes::from("b")), Ok("upload2".to_owned()));

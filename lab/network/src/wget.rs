@@ -74,10 +74,10 @@ impl Options {
             }
         }
         let url = url.ok_or("wget: missing URL\n")?;
-        let whole = if url.contains("://") { url.clone() } else { format!("http://{url}") };
-        let parsed: Option<Uri> = whole.parse().ok();
+        let full_url = if url.contains("://") { url.clone() } else { format!("http://{url}") };
+        let parsed: Option<Uri> = full_url.parse().ok();
         let url = parsed.filter(|url| url.scheme_str() == Some("http") && url.host().is_some());
-        let url = url.ok_or_else(|| format!("wget: not an http URL: {whole}\n"))?;
+        let url = url.ok_or_else(|| format!("wget: not an http URL: {full_url}\n"))?;
         Ok(Self { url, file, time_limit: Duration::from_secs(seconds.max(1)), quiet })
     }
 }
@@ -109,9 +109,12 @@ fn send_request(options: &Options, host: &str, to: SocketAddr) -> io::Result<Vec
     let mut stream = TcpStream::connect_timeout(&to, options.time_limit)?;
     stream.set_read_timeout(Some(options.time_limit))?;
     let path = options.url.path_and_query().map_or("/", |path| path.as_str());
-    let named = if to.port() == 80 { host.to_owned() } else { format!("{host}:{}", to.port()) };
+    let host_header = if to.port() == 80 { host.to_owned() } else { format!("{host}:{}", to.port()) };
     // An HTTP/1.0 response ends when the connection closes.
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: {named}\r\nUser-Agent: Wget\r\nConnection: close\r\n\r\n")?;
+    write!(
+        stream,
+        "GET {path} HTTP/1.0\r\nHost: {host_header}\r\nUser-Agent: Wget\r\nConnection: close\r\n\r\n"
+    )?;
     let mut response = Vec::new();
     stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response)?;
     Ok(response)

@@ -32,12 +32,12 @@ pub(crate) struct Repeated<'a> {
 /// failure to create the Event is only logged.
 pub(crate) fn emit_event(
     local: &Local,
-    about: &EventSubject<'_>,
+    subject: &EventSubject<'_>,
     (kind, reason): (&str, &str),
     message: &str,
     repeated: Option<Repeated<'_>>,
 ) {
-    let object = about.object;
+    let object = subject.object;
     let namespace = match meta(object, "namespace") {
         "" => "default",
         namespace => namespace,
@@ -72,8 +72,8 @@ pub(crate) fn emit_event(
     let event = json!({
         "metadata": {"name": name, "namespace": namespace}, "involvedObject": involved, "type": kind, "reason": reason,
         "message": message, "count": count, "firstTimestamp": time, "lastTimestamp": time,
-        "source": {"component": about.component, "host": about.host},
-        "reportingComponent": about.component, "reportingInstance": about.host,
+        "source": {"component": subject.component, "host": subject.host},
+        "reportingComponent": subject.component, "reportingInstance": subject.host,
     });
     if let Err(error) = local.create(EVENTS, namespace, &event) {
         tracing::debug!(%error, reason, "failed to create an Event");

@@ -17,13 +17,13 @@ use tempfile::TempDir;
 
 const SERVICES: ResourceId = ResourceId(0);
 const ADDRESSES: ResourceId = ResourceId(1);
-const MANY: usize = 50_000;
+const OBJECT_COUNT: usize = 50_000;
 
 /// An index that costs almost nothing, so that only the store itself is measured.
 #[derive(Default)]
-struct Count(usize);
+struct CountingIndex(usize);
 
-impl Index for Count {
+impl Index for CountingIndex {
     fn apply(&mut self, change: &ObjectChange<'_>) {
         self.0 += usize::from(change.old.is_none());
     }
@@ -78,7 +78,7 @@ fn options(directory: Option<&TempDir>) -> StoreOptions {
     }
 }
 
-fn put_pair(store: &Store<Count>, (service, address): (Value, Value)) -> Arc<Stored> {
+fn put_pair(store: &Store<CountingIndex>, (service, address): (Value, Value)) -> Arc<Stored> {
     let written = store.write(|tx| {
         tx.put(ADDRESSES, address)?;
         tx.put(SERVICES, service)
@@ -96,12 +96,12 @@ fn puts(criterion: &mut Criterion) {
         let directory = on_disk.then(|| TempDir::new().unwrap());
         let mut options = options(directory.as_ref());
         options.sync = sync;
-        let store = Store::open(&options, Count::default()).unwrap();
+        let store = Store::open(&options, CountingIndex::default()).unwrap();
         let mut n = 0;
         criterion.bench_function(&format!("put_service_and_address/{name}"), |bencher| {
             bencher.iter_batched(
                 || {
-                    n = (n + 1) % MANY;
+                    n = (n + 1) % OBJECT_COUNT;
                     templates.pair(n)
                 },
                 |pair| put_pair(&store, pair),
@@ -112,9 +112,9 @@ fn puts(criterion: &mut Criterion) {
 }
 
 fn lists(criterion: &mut Criterion) {
-    let store = Store::open(&options(None), Count::default()).unwrap();
+    let store = Store::open(&options(None), CountingIndex::default()).unwrap();
     let templates = Templates::new();
-    for n in 0..MANY {
+    for n in 0..OBJECT_COUNT {
         put_pair(&store, templates.pair(n));
     }
     criterion.bench_function("list_50000/clone_all", |bencher| {
@@ -135,13 +135,13 @@ fn lists(criterion: &mut Criterion) {
 
 fn fan_out(criterion: &mut Criterion) {
     let templates = Templates::new();
-    let store = Store::open(&options(None), Count::default()).unwrap();
+    let store = Store::open(&options(None), CountingIndex::default()).unwrap();
     let mut watches: Vec<_> = (0..10).map(|_| store.watch(SERVICES, store.revision()).unwrap()).collect();
     let mut n = 0;
     criterion.bench_function("put_and_10_watches_read", |bencher| {
         bencher.iter_batched(
             || {
-                n = (n + 1) % MANY;
+                n = (n + 1) % OBJECT_COUNT;
                 templates.pair(n)
             },
             |pair| {
@@ -153,12 +153,12 @@ fn fan_out(criterion: &mut Criterion) {
     });
 }
 
-fn starts(criterion: &mut Criterion) {
+fn startup(criterion: &mut Criterion) {
     let directory = TempDir::new().unwrap();
     println!("memory before the fill: {}", memory());
-    let store = Store::open(&options(Some(&directory)), Count::default()).unwrap();
+    let store = Store::open(&options(Some(&directory)), CountingIndex::default()).unwrap();
     let templates = Templates::new();
-    let mut waits: Vec<Duration> = (0..MANY)
+    let mut latencies: Vec<Duration> = (0..OBJECT_COUNT)
         .map(|n| {
             let pair = templates.pair(n);
             let begun = Instant::now();
@@ -166,20 +166,20 @@ fn starts(criterion: &mut Criterion) {
             begun.elapsed()
         })
         .collect();
-    waits.sort_unstable();
-    let total: Duration = waits.iter().sum();
+    latencies.sort_unstable();
+    let total: Duration = latencies.iter().sum();
     println!(
         "fill 50000 pairs on disk: {total:?}, p50 {:?}, p99 {:?}, p99.9 {:?}, max {:?}",
-        waits[MANY / 2],
-        waits[MANY * 99 / 100],
-        waits[MANY * 999 / 1000],
-        waits[MANY - 1]
+        latencies[OBJECT_COUNT / 2],
+        latencies[OBJECT_COUNT * 99 / 100],
+        latencies[OBJECT_COUNT * 999 / 1000],
+        latencies[OBJECT_COUNT - 1]
     );
     println!("memory after the fill: {}", memory());
     store.close().unwrap();
     drop(store);
     println!("memory before a start with 100000 records: {}", memory());
-    let opened = Store::open(&options(Some(&directory)), Count::default()).unwrap();
+    let opened = Store::open(&options(Some(&directory)), CountingIndex::default()).unwrap();
     println!("memory after it: {}", memory());
     let stats = opened.read(|view| (view.stats(SERVICES), view.stats(ADDRESSES)));
     println!("{stats:?}");
@@ -189,7 +189,7 @@ fn starts(criterion: &mut Criterion) {
     group.sample_size(10);
     group.bench_function("100000_records", |bencher| {
         bencher.iter_with_large_drop(|| {
-            let store = Store::open(&options(Some(&directory)), Count::default()).unwrap();
+            let store = Store::open(&options(Some(&directory)), CountingIndex::default()).unwrap();
             store.close().unwrap();
             store
         });
@@ -197,7 +197,9 @@ fn starts(criterion: &mut Criterion) {
     group.bench_function("empty", |bencher| {
         bencher.iter_batched(
             || TempDir::new().unwrap(),
-            |directory| (Store::open(&options(Some(&directory)), Count::default()).unwrap(), directory),
+            |directory| {
+                (Store::open(&options(Some(&directory)), CountingIndex::default()).unwrap(), directory)
+            },
             BatchSize::PerIteration,
         );
     });
@@ -211,5 +213,5 @@ fn memory() -> String {
     lines.map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect::<Vec<_>>().join(", ")
 }
 
-criterion_group!(benches, starts, puts, lists, fan_out);
+criterion_group!(benches, startup, puts, lists, fan_out);
 criterion_main!(benches);

@@ -65,14 +65,14 @@ impl<I: Index> Store<I> {
         let mut backend: Option<Box<dyn Backend>> = None;
         let failure_state = Arc::new(FailureState::default());
         if let Some(path) = &options.data_dir {
-            let mut take = |loaded| state.load(loaded, &mut workspace.interner);
+            let mut accept_object = |loaded| state.load(loaded, &mut workspace.interner);
             let opened = Disk::open(
                 path,
                 &options.resource_names,
                 options.sync,
                 FIRST_REVISION,
                 &failure_state,
-                &mut take,
+                &mut accept_object,
             )?;
             state.start_at(opened.revision, options.history);
             backend = Some(Box::new(opened.disk));
@@ -118,8 +118,8 @@ impl<I: Index> Store<I> {
     /// another thread during the wait, so that a hanging disk does not block reads.
     fn writer(&self) -> Option<MutexGuard<'_, Writer>> {
         let writer = &self.inner.writer;
-        if let Some(free) = writer.try_lock_for(MAX_BLOCKING_TIME) {
-            return Some(free);
+        if let Some(guard) = writer.try_lock_for(MAX_BLOCKING_TIME) {
+            return Some(guard);
         }
         let wait = || writer.try_lock_for(LOCK_TIMEOUT);
         let flavor = tokio::runtime::Handle::try_current().map(|handle| handle.runtime_flavor());

@@ -9,7 +9,7 @@ pub(super) type Labels = Arc<[(Arc<str>, Arc<str>)]>;
 
 /// The minimum number of entries for a sweep, which removes the unused entries. Above this minimum, a sweep runs whenever the number of
 /// entries has doubled since the last sweep.
-const SWEEP_FLOOR: usize = 1024;
+const MIN_SWEEP_ENTRIES: usize = 1024;
 
 /// The strings (namespaces, label keys and values) and label sets in use.
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl Interner {
     }
 
     fn sweep(&mut self) {
-        if self.strings.len() + self.labels.len() < self.sweep_at.max(SWEEP_FLOOR) {
+        if self.strings.len() + self.labels.len() < self.sweep_at.max(MIN_SWEEP_ENTRIES) {
             return;
         }
         self.labels.retain(|set| Arc::strong_count(set) > 1);

@@ -32,20 +32,20 @@ pub struct ListWatch<I, T, L> {
 impl<I: Index, T, L: Fn(&View<'_, I>) -> T> ListWatch<I, T, L> {
     /// Starts to follow `resource`. `reader` builds the caller's list from a view of the store.
     pub fn new(store: &Store<I>, resource: ResourceId, reader: L) -> Self {
-        let (seen, watch) = store.read_and_watch(resource, &reader);
-        Self { store: store.clone(), resource, reader, listed: Some(seen), watch }
+        let (list, watch) = store.read_and_watch(resource, &reader);
+        Self { store: store.clone(), resource, reader, listed: Some(list), watch }
     }
 
     /// Returns the initial list, or waits for the next update. This is cancel-safe: dropping the future loses nothing.
     pub async fn next(&mut self) -> Update<T> {
-        if let Some(seen) = self.listed.take() {
-            return Update::Listed(seen);
+        if let Some(list) = self.listed.take() {
+            return Update::Listed(list);
         }
         if let Ok(events) = self.watch.next_batch().await {
             return Update::Events(events);
         }
-        let (seen, watch) = self.store.read_and_watch(self.resource, &self.reader);
+        let (list, watch) = self.store.read_and_watch(self.resource, &self.reader);
         self.watch = watch;
-        Update::Listed(seen)
+        Update::Listed(list)
     }
 }

@@ -23,9 +23,9 @@ pub struct Event {
 
 impl Event {
     /// The number of bytes that only the log keeps in memory: the previous version, and the last state of a deleted object.
-    fn cost(&self) -> usize {
-        let gone = if self.ty == EventType::Deleted { self.object.body.len() } else { 0 };
-        size_of::<Self>() + gone + self.previous.as_ref().map_or(0, |previous| previous.body.len())
+    fn retained_bytes(&self) -> usize {
+        let deleted_bytes = if self.ty == EventType::Deleted { self.object.body.len() } else { 0 };
+        size_of::<Self>() + deleted_bytes + self.previous.as_ref().map_or(0, |previous| previous.body.len())
     }
 }
 
@@ -55,13 +55,13 @@ impl Log {
 
     /// Appends an event, and evicts the oldest events that exceed the limits.
     pub(super) fn push(&mut self, event: Arc<Event>) {
-        self.bytes += event.cost();
+        self.bytes += event.retained_bytes();
         self.events.push_back(event);
         while self.events.len() > self.limits.max_events
             || (self.bytes > self.limits.max_bytes && self.events.len() > self.limits.min_events)
         {
             let Some(event) = self.events.pop_front() else { break };
-            self.bytes -= event.cost();
+            self.bytes -= event.retained_bytes();
             self.oldest = event.revision;
         }
     }

@@ -4,7 +4,7 @@
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 use serde_json::Value;
 
-const FIRST: [&str; 2] = ["kind", "apiVersion"];
+const LEADING_FIELDS: [&str; 2] = ["kind", "apiVersion"];
 
 /// Serializes an object with `kind` and `apiVersion` first, which is the order in which objects are stored.
 pub(super) struct KindFirst<'a>(pub(super) &'a Value);
@@ -13,12 +13,12 @@ impl Serialize for KindFirst<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Some(object) = self.0.as_object() else { return self.0.serialize(serializer) };
         let mut map = serializer.serialize_map(Some(object.len()))?;
-        for key in FIRST {
+        for key in LEADING_FIELDS {
             if let Some(value) = object.get(key) {
                 map.serialize_entry(key, value)?;
             }
         }
-        for (key, value) in object.iter().filter(|(key, _)| !FIRST.contains(&key.as_str())) {
+        for (key, value) in object.iter().filter(|(key, _)| !LEADING_FIELDS.contains(&key.as_str())) {
             map.serialize_entry(key, value)?;
         }
         map.end()

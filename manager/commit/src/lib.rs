@@ -14,7 +14,7 @@ use std::{
 use proc_macro::TokenStream;
 
 /// A file that only this project's repository tracks.
-const LANDMARK: &str = "manager/commit/Cargo.toml";
+const MARKER_FILE: &str = "manager/commit/Cargo.toml";
 
 /// Expands to the checked-out commit as an `Option<&str>`. The calling package must be directly below the repository's root.
 #[doc(hidden)]
@@ -38,7 +38,7 @@ struct Head {
 impl Head {
     /// Reads the checked-out commit. Returns `None` if Git is not installed, or if `root` is not the root of a checkout of this project.
     fn of(root: &Path) -> Option<Self> {
-        git(root, &["cat-file", "-e", &format!("HEAD:{LANDMARK}")])?;
+        git(root, &["cat-file", "-e", &format!("HEAD:{MARKER_FILE}")])?;
         let commit = git(root, &["rev-parse", "--short=12", "HEAD"])?;
         let file = |name: &str| {
             let path = root.join(git(root, &["rev-parse", "--git-path", name])?);
@@ -83,7 +83,7 @@ mod tests {
         let dir = env::temp_dir().join(format!("service-commit-{}", std::process::id()));
         let (root, linked) = (dir.join("project"), dir.join("linked"));
         fs::create_dir_all(root.join("manager/commit")).unwrap();
-        fs::write(root.join(LANDMARK), "").unwrap();
+        fs::write(root.join(MARKER_FILE), "").unwrap();
         assert!(Head::of(&root).is_none(), "an archive");
         sh(&dir, "git init -q; git add .; commit");
         assert!(Head::of(&root).is_none(), "an archive within another repository");

@@ -76,9 +76,11 @@ fn correction(error: &clap::Error, command: &Command, words: &[&str]) -> Option<
     } else if word.starts_with('-') {
         let misplaced = words.iter().find_map(|word| command.find_subcommand(word))?;
         Some(format!("put flags after '{}'", misplaced.get_name()))
-    } else if command.get_name() == "check" && names_service(word) {
+    } else if command.get_name() == "check" && looks_like_service_name(word) {
         Some("for one Service, use 'explain service NAME'; to read a file, pass it with -f".to_owned())
-    } else if words.windows(3).any(|run| matches!(run[0], "-f" | "--filename" | "--dump") && run[2] == *word)
+    } else if words
+        .windows(3)
+        .any(|window| matches!(window[0], "-f" | "--filename" | "--dump") && window[2] == *word)
     {
         Some("-f takes one value: pass the folder, or separate the files with commas".to_owned())
     } else {
@@ -88,7 +90,7 @@ fn correction(error: &clap::Error, command: &Command, words: &[&str]) -> Option<
 }
 
 /// Whether an argument looks like `web`, `svc` or `svc/web` rather than a path.
-fn names_service(word: &str) -> bool {
+fn looks_like_service_name(word: &str) -> bool {
     !word.contains('.')
         && word.split_once('/').is_none_or(|(kind, _)| matches!(kind, "svc" | "service" | "services"))
 }

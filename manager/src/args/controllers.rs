@@ -73,7 +73,7 @@ impl Controller {
     ];
 
     /// The controllers that `*` does not enable, because they need CRDs that must be installed first.
-    const BY_NAME: [Self; 5] = [
+    const DISABLED_BY_DEFAULT: [Self; 5] = [
         Self::ServiceAllocation,
         Self::IpAddressAudit,
         Self::NodePortAudit,
@@ -137,7 +137,7 @@ fn optional(name: &str) -> Option<ControllerId> {
 }
 
 /// Whether an unknown name may belong to a newer upstream controller, rather than being a misspelled name of one of our controllers.
-fn may_be_upstreams(name: &str) -> bool {
+fn may_be_upstream_controller(name: &str) -> bool {
     let stem = name.trim_end_matches("-controller");
     let is_close = |ours: &str| {
         strsim::osa_distance(name, ours) <= 2
@@ -280,7 +280,7 @@ impl ControllerSelection {
     /// Whether the list enables a controller that kube-controller-manager lacks, which shows that the list was not copied from the flags of
     /// kube-controller-manager.
     pub(crate) fn enables_extension(&self) -> bool {
-        Controller::BY_NAME.into_iter().any(|controller| self.enables(controller))
+        Controller::DISABLED_BY_DEFAULT.into_iter().any(|controller| self.enables(controller))
             || OPTIONAL.into_iter().any(|controller| self.mention(controller) == Some(true))
     }
 
@@ -339,13 +339,13 @@ impl FromStr for ControllerSelection {
                         selection.not_ours.push(name.to_owned());
                     }
                 }
-                _ if !enable && may_be_upstreams(name) => selection.not_ours.push(name.to_owned()),
+                _ if !enable && may_be_upstream_controller(name) => selection.not_ours.push(name.to_owned()),
                 _ => return Err(SelectionError::Unknown(name.to_owned())),
             }
         }
         if all {
             let by_star = |controller: &Controller| {
-                !decided.contains(controller) && !Controller::BY_NAME.contains(controller)
+                !decided.contains(controller) && !Controller::DISABLED_BY_DEFAULT.contains(controller)
             };
             selection.enabled.extend(Controller::ALL.into_iter().filter(by_star));
         }
@@ -385,12 +385,16 @@ mod tests {
 
     #[test]
     fn a_star_enables_the_controllers_that_need_no_crds() {
-        assert_eq!(enabled("*").len(), Controller::ALL.len() - Controller::BY_NAME.len());
+        assert_eq!(enabled("*").len(), Controller::ALL.len() - Controller::DISABLED_BY_DEFAULT.len());
         assert!(enabled("*,node-port-audit-controller").contains(&"node-port-audit-controller"));
-        let left =
+        let is_left_to_star =
             |text: &str| text.parse::<ControllerSelection>().unwrap().leaves_to_star(Controller::ServicePool);
-        assert!(left("*") && left("*,-endpoint"));
-        assert!(!left("endpoint") && !left("*,-service-pool-controller") && !left("*,service-pool"));
+        assert!(is_left_to_star("*") && is_left_to_star("*,-endpoint"));
+        assert!(
+            !is_left_to_star("endpoint")
+                && !is_left_to_star("*,-service-pool-controller")
+                && !is_left_to_star("*,service-pool")
+        );
     }
 
     #[test]

@@ -106,11 +106,11 @@ impl ExplainArgs {
     /// Returns the subject to explain. `default_namespace` applies if the arguments specify no namespace.
     pub fn subject(&self, default_namespace: &str) -> Result<Subject, SubjectError> {
         match &self.selector {
-            Some(selector) => self.selected(selector, default_namespace),
+            Some(selector) => self.subject_from_selector(selector, default_namespace),
             None if self.all_services() && self.namespace.is_some() => {
-                self.selected(&Selector::default(), default_namespace)
+                self.subject_from_selector(&Selector::default(), default_namespace)
             }
-            None => self.named(default_namespace),
+            None => self.subject_from_name(default_namespace),
         }
     }
 
@@ -119,7 +119,11 @@ impl ExplainArgs {
         matches!(self.target.as_slice(), [kind] if ["service", "services", "svc"].contains(&kind.to_lowercase().as_str()))
     }
 
-    fn selected(&self, selector: &Selector, default_namespace: &str) -> Result<Subject, SubjectError> {
+    fn subject_from_selector(
+        &self,
+        selector: &Selector,
+        default_namespace: &str,
+    ) -> Result<Subject, SubjectError> {
         let [kind] = self.target.as_slice() else { return Err(SubjectError::NameAndSelector) };
         let kind = match kind.to_lowercase().as_str() {
             "service" | "services" | "svc" => Kind::Service,
@@ -136,25 +140,28 @@ impl ExplainArgs {
         Ok(Subject::Selected { kind, namespace, selector: selector.clone() })
     }
 
-    fn named(&self, default_namespace: &str) -> Result<Subject, SubjectError> {
+    fn subject_from_name(&self, default_namespace: &str) -> Result<Subject, SubjectError> {
         let (kind, name) = self.kind_and_name()?;
-        let placed = || -> Result<(String, String), SubjectError> {
-            let (own, name) = name.split_once('/').map_or((None, name), |(own, name)| (Some(own), name));
-            let namespace = match (own, self.namespace.as_deref()) {
-                (Some(own), Some(flag)) if own != flag => {
-                    return Err(SubjectError::Namespaces(own.to_owned(), flag.to_owned()));
+        let namespace_and_name = || -> Result<(String, String), SubjectError> {
+            let (prefix, name) =
+                name.split_once('/').map_or((None, name), |(prefix, name)| (Some(prefix), name));
+            let namespace = match (prefix, self.namespace.as_deref()) {
+                (Some(prefix), Some(flag)) if prefix != flag => {
+                    return Err(SubjectError::Namespaces(prefix.to_owned(), flag.to_owned()));
                 }
-                (own, flag) => own.or(flag).unwrap_or(default_namespace),
+                (prefix, flag) => prefix.or(flag).unwrap_or(default_namespace),
             };
             Ok((namespace.to_owned(), name.to_owned()))
         };
         match kind.as_str() {
             "service" | "services" | "svc" => {
-                placed().map(|(namespace, name)| Subject::Service { namespace, name })
+                namespace_and_name().map(|(namespace, name)| Subject::Service { namespace, name })
             }
-            "pod" | "pods" | "po" => placed().map(|(namespace, name)| Subject::Pod { namespace, name }),
+            "pod" | "pods" | "po" => {
+                namespace_and_name().map(|(namespace, name)| Subject::Pod { namespace, name })
+            }
             "endpointslice" | "endpointslices" => {
-                placed().map(|(namespace, name)| Subject::Slice { namespace, name })
+                namespace_and_name().map(|(namespace, name)| Subject::Slice { namespace, name })
             }
             "ip" | "ipaddress" | "ipaddresses" => name
                 .parse::<IpAddr>()
@@ -296,7 +303,7 @@ mod tests {
     #[case(&["svc/hello", "-l", "app=web"], "name cannot be provided when a selector is specified")]
     #[case(&["ip", "-l", "app=web"], "works for services and pods, not ip")]
     fn invalid_targets_are_rejected_with_a_reason(#[case] arguments: &[&str], #[case] message: &str) {
-        let said = subject(arguments).unwrap_err().to_string();
-        assert!(said.contains(message), "{said}");
+        let error_text = subject(arguments).unwrap_err().to_string();
+        assert!(error_text.contains(message), "{error_text}");
     }
 }

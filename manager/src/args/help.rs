@@ -185,15 +185,17 @@ pub(crate) fn arrange(root: Command, arguments: &[OsString]) -> Command {
         .mut_subcommands(|command| {
             let mut summaries = SUMMARIES.iter().enumerate();
             match summaries.find(|(_, summary)| summary.command == command.get_name()) {
-                Some((order, summary)) if is_short => short(command, summary).display_order(order),
-                Some((order, summary)) => long(command, summary).display_order(order),
+                Some((order, summary)) if is_short => {
+                    short_help_layout(command, summary).display_order(order)
+                }
+                Some((order, summary)) => long_help_layout(command, summary).display_order(order),
                 None => command,
             }
         })
 }
 
 /// Lays out `-h`, which shows only the arguments in the summary, and two examples that each fit on one line.
-fn short(command: Command, summary: &Summary) -> Command {
+fn short_help_layout(command: Command, summary: &Summary) -> Command {
     let all = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let fits = |line: &&str| line.len() <= WIDTH && line.starts_with("  ") && !line.starts_with("  #");
     let examples: Vec<&str> = all.lines().filter(fits).take(2).collect();
@@ -205,7 +207,7 @@ fn short(command: Command, summary: &Summary) -> Command {
             .hide_default_value(has_value)
             .hide_possible_values(has_value)
             .help_heading(None);
-        if let Some((order, help)) = summarised(&argument, summary) {
+        if let Some((order, help)) = summary_entry(&argument, summary) {
             argument.help(help).display_order(order)
         } else if argument.is_positional() {
             let help = wrap(&positional_help(&argument), WIDTH - 20);
@@ -226,19 +228,19 @@ fn positional_help(argument: &Arg) -> String {
 }
 
 /// Lays out `--help`, which shows every argument with its wrapped description. The arguments in the summary come first.
-fn long(command: Command, summary: &Summary) -> Command {
+fn long_help_layout(command: Command, summary: &Summary) -> Command {
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     command.about(summary.about).long_about(wrap(&about, WIDTH)).mut_args(|argument| {
         let help =
             argument.get_long_help().or(argument.get_help()).map(ToString::to_string).unwrap_or_default();
-        let order = summarised(&argument, summary)
+        let order = summary_entry(&argument, summary)
             .map_or(summary.arguments.len() + argument.get_display_order(), |(order, _)| order);
         argument.long_help(wrap(&help, WIDTH - INDENT)).display_order(order)
     })
 }
 
 /// The position and short description of a flag in a summary.
-fn summarised(argument: &Arg, summary: &Summary) -> Option<(usize, &'static str)> {
+fn summary_entry(argument: &Arg, summary: &Summary) -> Option<(usize, &'static str)> {
     let order = summary.arguments.iter().position(|(name, _)| argument.get_long() == Some(name))?;
     Some((order, summary.arguments[order].1))
 }

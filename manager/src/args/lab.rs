@@ -11,7 +11,7 @@ use service_allocators::{NodePortRange, PortSharing};
 use super::{ControllersArg, GoDuration, LoggingArgs, ServiceRanges, SyncArgs};
 
 /// The minimum length of a token. A shorter token would be too easy to guess.
-const SHORTEST_TOKEN: usize = 4;
+const MIN_TOKEN_LENGTH: usize = 4;
 
 /// Flags of `lab`.
 #[derive(Debug, Clone, PartialEq, Args)]
@@ -131,7 +131,7 @@ pub enum LabError {
         source: std::io::Error,
     },
     /// The token is too short or contains invalid characters.
-    #[error("the token must be {SHORTEST_TOKEN} or more printable characters without spaces")]
+    #[error("the token must be {MIN_TOKEN_LENGTH} or more printable characters without spaces")]
     Token,
     /// `--network` is set, but the lab has no nodes.
     #[error("--network requires --nodes or --demo")]
@@ -166,10 +166,9 @@ impl LabArgs {
             }
             (None, None) => None,
         };
-        if token
-            .as_ref()
-            .is_some_and(|token| token.len() < SHORTEST_TOKEN || !token.bytes().all(|b| b.is_ascii_graphic()))
-        {
+        if token.as_ref().is_some_and(|token| {
+            token.len() < MIN_TOKEN_LENGTH || !token.bytes().all(|b| b.is_ascii_graphic())
+        }) {
             return Err(LabError::Token);
         }
         Ok(LabSettings { token })
@@ -191,10 +190,10 @@ mod tests {
     #[case(&["--network"], false)]
     #[case(&["--network", "--nodes", "2"], true)]
     #[case(&[], true)]
-    fn zones_and_network_require_nodes(#[case] flags: &[&str], #[case] taken: bool) {
+    fn zones_and_network_require_nodes(#[case] flags: &[&str], #[case] is_valid: bool) {
         let line = ["service-controller-manager", "lab"].iter().chain(flags);
         let Command::Lab(args) = Cli::parse_from(line).command else { panic!("this is `lab`") };
         let settings = args.settings();
-        assert_eq!(settings.is_ok(), taken, "{settings:?}");
+        assert_eq!(settings.is_ok(), is_valid, "{settings:?}");
     }
 }

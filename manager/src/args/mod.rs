@@ -180,11 +180,11 @@ mod tests {
     #[test]
     fn every_flag_is_an_environment_variable_too() {
         for command in Program::command().get_subcommands() {
-            let of_clap = |flag: &&clap::Arg| ["help", "version"].contains(&flag.get_id().as_str());
+            let is_built_in = |flag: &&clap::Arg| ["help", "version"].contains(&flag.get_id().as_str());
             for flag in command
                 .get_opts()
                 .chain(command.get_arguments().filter(|flag| !flag.get_action().takes_values()))
-                .filter(|flag| !of_clap(flag))
+                .filter(|flag| !is_built_in(flag))
             {
                 let long = flag.get_long().expect("every flag has a long form");
                 let name = format!("SCM_{}", long.to_uppercase().replace('-', "_"));

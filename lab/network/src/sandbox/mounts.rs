@@ -19,7 +19,7 @@ pub(super) fn bind(source: &Path, target: &Path) -> io::Result<()> {
 }
 
 /// Makes every mount below `root` read-only. A remount is not recursive, so each mount is remounted separately.
-pub(super) fn protect_below(root: &Path) -> io::Result<()> {
+pub(super) fn make_read_only_below(root: &Path) -> io::Result<()> {
     let table = fs::read("/proc/thread-self/mountinfo")?;
     let mounts = table.split(|byte| *byte == b'\n').filter_map(parse);
     for (path, restrictions) in mounts.filter(|(path, _)| path.starts_with(root) && path != root) {

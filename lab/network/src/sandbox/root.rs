@@ -17,10 +17,10 @@ use nix::{
     unistd::pivot_root,
 };
 
-use super::mounts::{bind, protect_below};
+use super::mounts::{bind, make_read_only_below};
 use crate::{agnhost, leftovers::LOCK_DIRECTORY, nslookup, program::name_of_image, upload::Uploads, wget};
 
-const RESOLVER: &str = "/etc/resolv.conf";
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 const BUSYBOX: &str = "busybox";
 const PROGRAMS: &str = "lab-programs";
 const UPLOADS: &str = "uploads";
@@ -45,19 +45,19 @@ pub(super) fn assemble(image: &str) -> io::Result<PathBuf> {
     add_devices(&root.join("dev"))?;
     add_programs(&root, image)?;
     add_host_directories(&root)?;
-    protect_below(&root)?;
+    make_read_only_below(&root)?;
     Ok(root)
 }
 
 /// Makes `root` the root of the mount namespace, and detaches the host's root. `resolver` is the content of the container's
 /// `/etc/resolv.conf`. If it is `None`, the container gets a copy of the host's file.
 pub(super) fn enter(root: &Path, resolver: Option<String>) -> io::Result<()> {
-    let resolver = resolver.or_else(|| fs::read_to_string(RESOLVER).ok());
+    let resolver = resolver.or_else(|| fs::read_to_string(RESOLV_CONF).ok());
     std::env::set_current_dir(root)?;
     pivot_root(".", ".")?;
     umount2(".", MntFlags::MNT_DETACH)?;
     std::env::set_current_dir("/")?;
-    resolver.map_or(Ok(()), |text| set_resolver(&text))
+    resolver.map_or(Ok(()), |text| write_resolv_conf(&text))
 }
 
 /// The `PATH` of a container.
@@ -73,7 +73,7 @@ pub(super) fn add_uploads(uploads: &Uploads) -> io::Result<()> {
     let directory = Path::new("/").join(UPLOADS);
     for (name, content) in uploads.all() {
         let path = directory.join(name);
-        if !is_taken(&path) {
+        if !path_exists(&path) {
             fs::create_dir_all(&directory)?;
             fs::write(path, content)?;
         }
@@ -89,7 +89,7 @@ fn host_path() -> Vec<PathBuf> {
 }
 
 /// Whether the path exists, even as a dangling link.
-fn is_taken(path: &Path) -> bool {
+fn path_exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
@@ -97,7 +97,7 @@ fn add_host_directories(root: &Path) -> io::Result<()> {
     for entry in fs::read_dir("/")? {
         let entry = entry?;
         let (kind, target) = (entry.file_type()?, root.join(entry.file_name()));
-        if is_taken(&target) {
+        if path_exists(&target) {
             continue;
         }
         if kind.is_symlink() {
@@ -110,14 +110,14 @@ fn add_host_directories(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn add_file(source: &Path, target: &Path) -> io::Result<()> {
+fn bind_file(source: &Path, target: &Path) -> io::Result<()> {
     fs::write(target, "")?;
     bind(source, target)
 }
 
 fn add_devices(directory: &Path) -> io::Result<()> {
     for name in DEVICES {
-        add_file(&Path::new("/dev").join(name), &directory.join(name))?;
+        bind_file(&Path::new("/dev").join(name), &directory.join(name))?;
     }
     for (number, name) in ["stdin", "stdout", "stderr"].into_iter().enumerate() {
         symlink(format!("/proc/self/fd/{number}"), directory.join(name))?;
@@ -130,12 +130,12 @@ fn add_programs(root: &Path, image: &str) -> io::Result<()> {
     let executable = std::env::current_exe()?;
     // A rebuild deletes the executable of a running lab. The container should still be able to run the host's programs in that case.
     if executable.exists() {
-        add_file(&executable, &root.join(agnhost::NAME))?;
+        bind_file(&executable, &root.join(agnhost::NAME))?;
     }
     let lab_program = Path::new("/").join(agnhost::NAME);
     let link = |program: &Path, name: &str| {
         let path = root.join(PROGRAMS).join(name);
-        if is_taken(&path) { Ok(()) } else { symlink(program, path) }
+        if path_exists(&path) { Ok(()) } else { symlink(program, path) }
     };
     if name_of_image(image) == BUSYBOX {
         link(&lab_program, wget::NAME)?;
@@ -158,8 +158,8 @@ fn find_busybox() -> Option<(PathBuf, Vec<String>)> {
 }
 
 /// Replaces `/etc/resolv.conf`. On many hosts it is a link into `/run`, which is empty in the container.
-fn set_resolver(text: &str) -> io::Result<()> {
-    let mut path = PathBuf::from(RESOLVER);
+fn write_resolv_conf(text: &str) -> io::Result<()> {
+    let mut path = PathBuf::from(RESOLV_CONF);
     for _ in 0..MAX_SYMLINKS {
         let Ok(target) = fs::read_link(&path) else { break };
         path.pop();

@@ -11,7 +11,7 @@ use std::{
 use axum::http::{StatusCode, Uri};
 use serde_json::{Value, json};
 
-use super::{DATAGRAM, OUTPUT};
+use super::{MAX_DATAGRAM_BYTES, MAX_OUTPUT_BYTES};
 use crate::{namespace::Namespace, sctp};
 
 /// The timeout for connecting to the target, and for reading its response.
@@ -25,7 +25,7 @@ struct DialRequest {
     host: String,
     port: u16,
     request: String,
-    over: DialProtocol,
+    protocol: DialProtocol,
     tries: usize,
 }
 
@@ -39,49 +39,51 @@ enum DialProtocol {
 
 impl DialRequest {
     fn of(query: &HashMap<String, String>) -> Result<Self, String> {
-        let of = |name: &str| query.get(name).map(|text| text.trim()).unwrap_or_default();
-        let (host, request) = (of("host").trim_matches(['[', ']']), of("request"));
+        let parameter = |name: &str| query.get(name).map(|text| text.trim()).unwrap_or_default();
+        let (host, request) = (parameter("host").trim_matches(['[', ']']), parameter("request"));
         if host.is_empty() {
             return Err("host is required".to_owned());
         }
         if request.is_empty() {
             return Err("request is required".to_owned());
         }
-        let port = of("port").parse().map_err(|_| format!("port: {:?} is not a valid port", of("port")))?;
-        let over = match of("protocol") {
+        let port = parameter("port")
+            .parse()
+            .map_err(|_| format!("port: {:?} is not a valid port", parameter("port")))?;
+        let protocol = match parameter("protocol") {
             "" | "http" => DialProtocol::Http,
             "udp" => DialProtocol::Udp,
             "sctp" => DialProtocol::Sctp,
             other => return Err(format!("protocol: {other:?} is neither http, udp nor sctp")),
         };
-        let tries = match of("tries") {
+        let tries = match parameter("tries") {
             "" => 1,
             text => text.parse().map_err(|_| format!("tries: {text:?} is not a number"))?,
         };
         if !(1..=MAX_TRIES).contains(&tries) {
             return Err(format!("tries: {tries} is not between 1 and {MAX_TRIES}"));
         }
-        Ok(Self { host: host.to_owned(), port, request: request.to_owned(), over, tries })
+        Ok(Self { host: host.to_owned(), port, request: request.to_owned(), protocol, tries })
     }
 }
 
 /// Sends a request to another pod `tries` times. Returns the responses and errors, with a status that shows whether the last try succeeded.
 pub(super) fn dial(namespace: &Namespace, query: &HashMap<String, String>) -> (StatusCode, Value) {
-    let wanted = match DialRequest::of(query) {
-        Ok(wanted) => wanted,
+    let dial_request = match DialRequest::of(query) {
+        Ok(dial_request) => dial_request,
         Err(why) => return (StatusCode::BAD_REQUEST, json!({"errors": [why]})),
     };
-    let (mut responses, mut errors, mut last) = (Vec::new(), Vec::new(), StatusCode::OK);
-    for _ in 0..wanted.tries {
+    let (mut responses, mut errors, mut last_status) = (Vec::new(), Vec::new(), StatusCode::OK);
+    for _ in 0..dial_request.tries {
         let outcome = namespace.within(|| {
-            let to = address(&wanted)?;
-            match wanted.over {
-                DialProtocol::Http => dial_http(to, &wanted.request),
-                DialProtocol::Udp => dial_udp(to, &wanted.request),
-                DialProtocol::Sctp => dial_sctp(to, &wanted.request),
+            let to = resolve_target(&dial_request)?;
+            match dial_request.protocol {
+                DialProtocol::Http => dial_http(to, &dial_request.request),
+                DialProtocol::Udp => dial_udp(to, &dial_request.request),
+                DialProtocol::Sctp => dial_sctp(to, &dial_request.request),
             }
         });
-        last = if outcome.is_ok() { StatusCode::OK } else { StatusCode::EXPECTATION_FAILED };
+        last_status = if outcome.is_ok() { StatusCode::OK } else { StatusCode::EXPECTATION_FAILED };
         match outcome {
             Ok(text) => responses.push(text),
             Err(error) => errors.push(error.to_string()),
@@ -91,14 +93,14 @@ pub(super) fn dial(namespace: &Namespace, query: &HashMap<String, String>) -> (S
     if !errors.is_empty() {
         reply["errors"] = json!(errors);
     }
-    (last, reply)
+    (last_status, reply)
 }
 
 /// Checks that the pods in the comma-separated list `ips` see one of this pod's addresses as the source address of the requests that this
 /// pod sends to them.
 pub(super) fn check_source_address(
     namespace: &Namespace,
-    own: &[IpAddr],
+    pod_addresses: &[IpAddr],
     ips: &str,
     port: u16,
 ) -> Result<(), String> {
@@ -106,19 +108,19 @@ pub(super) fn check_source_address(
         let to: IpAddr = ip.parse().map_err(|_| format!("{ip:?} is not a valid IP address\n"))?;
         let outcome = namespace.within(|| dial_http(SocketAddr::new(to, port), "whoami"));
         let seen = outcome.map_err(|error| format!("{ip}: {error}\n"))?;
-        if !seen.trim().parse().is_ok_and(|seen: IpAddr| own.contains(&seen)) {
+        if !seen.trim().parse().is_ok_and(|seen: IpAddr| pod_addresses.contains(&seen)) {
             return Err(format!("{ip} sees {seen:?}, which is not an address of this pod\n"));
         }
     }
     Ok(())
 }
 
-fn address(wanted: &DialRequest) -> io::Result<SocketAddr> {
-    if let Ok(ip) = wanted.host.parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, wanted.port));
+fn resolve_target(dial_request: &DialRequest) -> io::Result<SocketAddr> {
+    if let Ok(ip) = dial_request.host.parse::<IpAddr>() {
+        return Ok(SocketAddr::new(ip, dial_request.port));
     }
-    let mut found = (wanted.host.as_str(), wanted.port).to_socket_addrs()?;
-    found.next().ok_or_else(|| io::Error::other(format!("lookup {}: no such host", wanted.host)))
+    let mut found = (dial_request.host.as_str(), dial_request.port).to_socket_addrs()?;
+    found.next().ok_or_else(|| io::Error::other(format!("lookup {}: no such host", dial_request.host)))
 }
 
 fn dial_http(to: SocketAddr, request: &str) -> io::Result<String> {
@@ -127,7 +129,7 @@ fn dial_http(to: SocketAddr, request: &str) -> io::Result<String> {
     let path: Uri = format!("/{}", request.trim_start_matches('/')).parse().map_err(io::Error::other)?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {to}\r\n\r\n")?;
     let mut reply = String::new();
-    stream.take(OUTPUT as u64).read_to_string(&mut reply)?;
+    stream.take(MAX_OUTPUT_BYTES as u64).read_to_string(&mut reply)?;
     let (head, body) = reply.split_once("\r\n\r\n").unwrap_or((&reply, ""));
     if head.split(' ').nth(1) == Some("200") {
         Ok(body.to_owned())
@@ -141,7 +143,7 @@ fn dial_udp(to: SocketAddr, request: &str) -> io::Result<String> {
     let socket = std::net::UdpSocket::bind((any, 0))?;
     socket.set_read_timeout(Some(DIAL_TIMEOUT))?;
     socket.send_to(request.as_bytes(), to)?;
-    let mut buffer = [0; DATAGRAM];
+    let mut buffer = [0; MAX_DATAGRAM_BYTES];
     let (length, _) = socket.recv_from(&mut buffer)?;
     Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
@@ -150,7 +152,7 @@ fn dial_sctp(to: SocketAddr, request: &str) -> io::Result<String> {
     let mut stream = sctp::connect(to, DIAL_TIMEOUT)?;
     stream.set_read_timeout(Some(DIAL_TIMEOUT))?;
     stream.write_all(request.as_bytes())?;
-    let mut buffer = [0; DATAGRAM];
+    let mut buffer = [0; MAX_DATAGRAM_BYTES];
     let length = stream.read(&mut buffer)?;
     Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
@@ -177,6 +179,11 @@ mod tests {
     #[case("host=10.0.0.1&port=80&request=hostname&tries=0", None)]
     #[case("host=10.0.0.1&port=80&request=hostname&tries=101", None)]
     fn dial_parameters_are_parsed(#[case] text: &str, #[case] expected: Option<(DialProtocol, usize)>) {
-        assert_eq!(DialRequest::of(&query(text)).ok().map(|wanted| (wanted.over, wanted.tries)), expected);
+        assert_eq!(
+            DialRequest::of(&query(text))
+                .ok()
+                .map(|dial_request| (dial_request.protocol, dial_request.tries)),
+            expected
+        );
     }
 }

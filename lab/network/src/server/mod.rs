@@ -39,8 +39,8 @@ use crate::{
 /// Paths that return 404 on every pod, so that a probe can be made to fail. Simulated nodes use the same paths.
 const NOT_FOUND_PATHS: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/failing"];
 /// The maximum number of bytes read from a dialed pod's response or a command's output.
-const OUTPUT: usize = 1 << 20;
-const DATAGRAM: usize = 2048;
+const MAX_OUTPUT_BYTES: usize = 1 << 20;
+const MAX_DATAGRAM_BYTES: usize = 2048;
 /// How long `agnhost liveness` reports healthy.
 const HEALTHY_FOR: Duration = Duration::from_secs(10);
 
@@ -87,9 +87,9 @@ pub(crate) struct Served {
 /// The server on one port of a container.
 #[derive(Debug, Clone)]
 struct ContainerServer {
-    of: Served,
+    container_info: Served,
     listen: Arc<Listen>,
-    begun: Instant,
+    started_at: Instant,
     /// Whether all of the container's ports could be opened.
     all_ports_open: Arc<AtomicBool>,
     /// Cancelled to stop accepting connections. `closed` is cancelled once all connections have finished.
@@ -101,7 +101,7 @@ impl std::ops::Deref for ContainerServer {
     type Target = Served;
 
     fn deref(&self) -> &Served {
-        &self.of
+        &self.container_info
     }
 }
 
@@ -125,21 +125,28 @@ impl ContainerServer {
 }
 
 /// Serves a container's ports until the returned set is dropped.
-pub(crate) fn serve(of: &Served, listens: Vec<Listen>) -> JoinSet<()> {
+pub(crate) fn serve(container_info: &Served, listens: Vec<Listen>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    let (all_ports_open, begun) = (Arc::new(AtomicBool::new(true)), Instant::now());
+    let (all_ports_open, started_at) = (Arc::new(AtomicBool::new(true)), Instant::now());
     for listen in listens {
         let (port, protocol) = (listen.port, listen.protocol);
         let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
         let (all_ports_open, listen) = (Arc::clone(&all_ports_open), Arc::new(listen));
-        let server = ContainerServer { of: of.clone(), listen, begun, all_ports_open, closing, closed };
-        let namespace = of.place.namespace.clone();
+        let server = ContainerServer {
+            container_info: container_info.clone(),
+            listen,
+            started_at,
+            all_ports_open,
+            closing,
+            closed,
+        };
+        let namespace = container_info.place.namespace.clone();
         let started = match protocol {
             Protocol::Http => {
                 streams::tcp(&namespace, port).map(|listener| http(&mut tasks, listener, server.clone()))
             }
             Protocol::Https => streams::tcp(&namespace, port)
-                .and_then(|listener| https(&mut tasks, listener, &of.addresses, server.clone())),
+                .and_then(|listener| https(&mut tasks, listener, &container_info.addresses, server.clone())),
             Protocol::Tcp => streams::tcp(&namespace, port).map(|listener| {
                 let server = server.clone();
                 tasks.spawn(async move { tcp(listener, server).await });
@@ -152,8 +159,8 @@ pub(crate) fn serve(of: &Served, listens: Vec<Listen>) -> JoinSet<()> {
         };
         if let Err(error) = started {
             server.all_ports_open.store(false, Ordering::Relaxed);
-            of.log.write(format!("{} failed to listen on port {port}: {error}", log_timestamp()));
-            tracing::warn!(pod = %of.name, port, %error, "failed to listen on pod port");
+            container_info.log.write(format!("{} failed to listen on port {port}: {error}", log_timestamp()));
+            tracing::warn!(pod = %container_info.name, port, %error, "failed to listen on pod port");
         }
     }
     tasks
@@ -167,7 +174,7 @@ fn https(
 ) -> io::Result<()> {
     let config = streams::tls(addresses)?;
     let (closing, closed) = (server.closing.clone(), server.closed.clone());
-    let router = Router::new().fallback(answer).with_state(server);
+    let router = Router::new().fallback(handle_request).with_state(server);
     // The server needs no shutdown timeout, because the task is stopped when the pod's grace period ends.
     let options = service_tls::server::Options { grace: Duration::MAX, ..Default::default() };
     tasks.spawn(async move {
@@ -179,7 +186,7 @@ fn https(
 
 fn http(tasks: &mut JoinSet<()>, listener: TcpListener, server: ContainerServer) {
     let (closing, closed) = (server.closing.clone(), server.closed.clone());
-    let service = Router::new().fallback(answer).with_state(server);
+    let service = Router::new().fallback(handle_request).with_state(server);
     let service = service.into_make_service_with_connect_info::<SocketAddr>();
     tasks.spawn(async move {
         let _ = axum::serve(listener, service).with_graceful_shutdown(closing.cancelled_owned()).await;
@@ -210,7 +217,7 @@ async fn sctp(listener: TcpListener, server: ContainerServer) {
         let Ok((mut stream, peer)) = listener.accept().await else { continue };
         let (server, peer) = (server.clone(), canonical(peer));
         tokio::spawn(async move {
-            let mut buffer = vec![0; DATAGRAM];
+            let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
             while let Ok(length @ 1..) = stream.read(&mut buffer).await {
                 if stream
                     .write_all(reply_to(&server, &buffer[..length], peer, "SCTP").as_bytes())
@@ -230,7 +237,7 @@ fn udp(tasks: &mut JoinSet<()>, server: ContainerServer) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     let socket = UdpSocket::from_std(socket)?;
     tasks.spawn(async move {
-        let mut buffer = vec![0; DATAGRAM];
+        let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
         loop {
             let Ok((length, peer)) = socket.recv_from(&mut buffer).await else { continue };
             let reply = reply_to(&server, &buffer[..length], canonical(peer), "UDP");
@@ -244,11 +251,11 @@ fn udp(tasks: &mut JoinSet<()>, server: ContainerServer) -> io::Result<()> {
 fn reply_to(server: &ContainerServer, received: &[u8], peer: SocketAddr, transport: &str) -> String {
     let received = String::from_utf8_lossy(received).trim().to_owned();
     server.log.write(format!("{} {peer} {received:?} over {transport}", log_timestamp()));
-    to_datagram(&server.listen.response_mode, (&server.name, &server.place.host), &received, peer)
+    datagram_response(&server.listen.response_mode, (&server.name, &server.place.host), &received, peer)
 }
 
 /// Returns the response to a datagram, for a pod with this name and hostname.
-fn to_datagram(
+fn datagram_response(
     response_mode: &ResponseMode,
     (name, host): (&str, &str),
     received: &str,
@@ -275,7 +282,7 @@ fn log_timestamp() -> String {
     jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S").to_string()
 }
 
-async fn answer(
+async fn handle_request(
     State(server): State<ContainerServer>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     request: Request,
@@ -294,8 +301,8 @@ async fn answer(
         ResponseMode::HostnameLine => format!("{}\n", server.place.host).into_response(),
         ResponseMode::Hostname => server.place.host.clone().into_response(),
         ResponseMode::Text(text) => text.clone().into_response(),
-        ResponseMode::Netexec => netexec::answer(&server, peer, request).await,
-        ResponseMode::Liveness => liveness(server.begun.elapsed()).into_response(),
+        ResponseMode::Netexec => netexec::handle_request(&server, peer, request).await,
+        ResponseMode::Liveness => liveness(server.started_at.elapsed()).into_response(),
         ResponseMode::NoSnat => no_snat(&server, peer, request.uri()).await,
         ResponseMode::Reset => StatusCode::NOT_FOUND.into_response(),
     }
@@ -308,9 +315,15 @@ async fn no_snat(server: &ContainerServer, peer: SocketAddr, to: &Uri) -> Respon
         "/checknosnat" => {
             let query = Query::<HashMap<String, String>>::try_from_uri(to).map(|Query(query)| query);
             let ips = query.ok().and_then(|mut query| query.remove("ips")).unwrap_or_default();
-            let (of, port) = (server.of.clone(), server.listen.port);
-            let check_source =
-                move || dial::check_source_address(&of.place.namespace, &of.addresses, &ips, port);
+            let (container_info, port) = (server.container_info.clone(), server.listen.port);
+            let check_source = move || {
+                dial::check_source_address(
+                    &container_info.place.namespace,
+                    &container_info.addresses,
+                    &ips,
+                    port,
+                )
+            };
             match tokio::task::spawn_blocking(check_source).await {
                 Ok(Ok(())) => StatusCode::OK.into_response(),
                 Ok(Err(why)) => (StatusCode::INTERNAL_SERVER_ERROR, why).into_response(),
@@ -321,10 +334,10 @@ async fn no_snat(server: &ContainerServer, peer: SocketAddr, to: &Uri) -> Respon
     }
 }
 
-/// Returns the response of `agnhost liveness`, on `/healthz` or any other path. `after` is how long the server has been running.
-fn liveness(after: Duration) -> (StatusCode, String) {
-    if after > HEALTHY_FOR {
-        (StatusCode::INTERNAL_SERVER_ERROR, format!("error: {}", after.as_secs_f64()))
+/// Returns the response of `agnhost liveness`, on `/healthz` or any other path. `uptime` is how long the server has been running.
+fn liveness(uptime: Duration) -> (StatusCode, String) {
+    if uptime > HEALTHY_FOR {
+        (StatusCode::INTERNAL_SERVER_ERROR, format!("error: {}", uptime.as_secs_f64()))
     } else {
         (StatusCode::OK, "ok".to_owned())
     }
@@ -349,7 +362,10 @@ mod tests {
         #[case] received: &str,
         #[case] reply: &str,
     ) {
-        assert_eq!(to_datagram(&response_mode, ("p", "h"), received, "10.0.0.1:9".parse().unwrap()), reply);
+        assert_eq!(
+            datagram_response(&response_mode, ("p", "h"), received, "10.0.0.1:9".parse().unwrap()),
+            reply
+        );
     }
 
     #[test]

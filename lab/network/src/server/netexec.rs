@@ -12,27 +12,27 @@ use axum::{
 use serde_json::{Value, json};
 use tokio::{process::Command, time::sleep};
 
-use super::{ContainerServer, OUTPUT, dial, log_timestamp};
+use super::{ContainerServer, MAX_OUTPUT_BYTES, dial, log_timestamp};
 use service_api::duration;
 
 use crate::{exec, sandbox, upload};
 
 /// Handles a request.
-pub(super) async fn answer(server: &ContainerServer, peer: SocketAddr, request: Request) -> Response {
-    if let Some(to) = &server.listen.instead
+pub(super) async fn handle_request(server: &ContainerServer, peer: SocketAddr, request: Request) -> Response {
+    if let Some(to) = &server.listen.http_override
         && let Ok(to) = to.parse()
     {
-        return at(server, peer, request, &to).await;
+        return handle_uri(server, peer, request, &to).await;
     }
     let to = request.uri().clone();
-    at(server, peer, request, &to).await
+    handle_uri(server, peer, request, &to).await
 }
 
-async fn at(server: &ContainerServer, peer: SocketAddr, request: Request, to: &Uri) -> Response {
+async fn handle_uri(server: &ContainerServer, peer: SocketAddr, request: Request, to: &Uri) -> Response {
     let query = Query::<HashMap<String, String>>::try_from_uri(to);
     let query = query.map(|Query(query)| query).unwrap_or_default();
-    let of = |name: &str| query.get(name).map(String::as_str).unwrap_or_default();
-    let code = |default| code(of("code"), default);
+    let parameter = |name: &str| query.get(name).map(String::as_str).unwrap_or_default();
+    let code = |default| code(parameter("code"), default);
     match to.path() {
         "/upload" => upload(server, request).await,
         "/" => format!("NOW: {}", log_timestamp()).into_response(),
@@ -45,12 +45,14 @@ async fn at(server: &ContainerServer, peer: SocketAddr, request: Request, to: &U
             StatusCode::PRECONDITION_FAILED.into_response()
         }
         "/readyz" | "/healthz" => StatusCode::OK.into_response(),
-        "/echo" => (code(StatusCode::OK), of("msg").to_owned()).into_response(),
+        "/echo" => (code(StatusCode::OK), parameter("msg").to_owned()).into_response(),
         "/header" => {
-            let value = request.headers().get(of("key")).and_then(|value| value.to_str().ok());
+            let value = request.headers().get(parameter("key")).and_then(|value| value.to_str().ok());
             value.unwrap_or_default().to_owned().into_response()
         }
-        "/redirect" => (code(StatusCode::FOUND), [("location", of("location").to_owned())]).into_response(),
+        "/redirect" => {
+            (code(StatusCode::FOUND), [("location", parameter("location").to_owned())]).into_response()
+        }
         "/exit" => exit(server, &query),
         "/shutdown" => {
             server.exit(0);
@@ -63,7 +65,7 @@ async fn at(server: &ContainerServer, peer: SocketAddr, request: Request, to: &U
         "/dial" => {
             let (namespace, query) = (server.place.namespace.clone(), query.clone());
             let dialed = tokio::task::spawn_blocking(move || dial::dial(&namespace, &query)).await;
-            json_response(dialed.unwrap_or_else(|error| failed(&error.to_string())))
+            json_response(dialed.unwrap_or_else(|error| failure_response(&error.to_string())))
         }
         _ => (StatusCode::NOT_FOUND, "404 page not found\n").into_response(),
     }
@@ -77,7 +79,7 @@ fn json_response((code, what): (StatusCode, Value)) -> Response {
     (code, what.to_string()).into_response()
 }
 
-fn failed(why: &str) -> (StatusCode, Value) {
+fn failure_response(why: &str) -> (StatusCode, Value) {
     (StatusCode::EXPECTATION_FAILED, json!({"error": why}))
 }
 
@@ -125,21 +127,22 @@ fn exit(server: &ContainerServer, query: &HashMap<String, String>) -> Response {
 
 /// Stores the file of a multipart form.
 async fn upload(server: &ContainerServer, request: Request) -> Response {
-    let kind = request
+    let content_type = request
         .headers()
         .get(CONTENT_TYPE)
-        .and_then(|kind| kind.to_str().ok())
+        .and_then(|content_type| content_type.to_str().ok())
         .unwrap_or_default()
         .to_owned();
-    let kept = async {
-        let boundary = upload::boundary(&kind).ok_or("request Content-Type isn't multipart/form-data")?;
+    let stored = async {
+        let boundary =
+            upload::boundary(&content_type).ok_or("request Content-Type isn't multipart/form-data")?;
         let form = to_bytes(request.into_body(), upload::MAX_UPLOAD_BYTES)
             .await
             .map_err(|error| error.to_string())?;
         let file = upload::field(&form, boundary, "file").ok_or("the form has no field \"file\"")?;
         server.uploads.keep(file)
     };
-    match kept.await {
+    match stored.await {
         Ok(name) => Json(json!({"output": format!("/uploads/{name}")})).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, Json(json!({"error": error}))).into_response(),
     }
@@ -150,14 +153,14 @@ async fn shell(server: &ContainerServer, command: &str) -> (StatusCode, Value) {
     let mut start = Command::new("/bin/sh");
     start.args(["-c", command]).kill_on_drop(true).stdin(Stdio::null());
     start.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let ran = match sandbox::spawn(server.place.clone(), start).await {
+    let outcome = match sandbox::spawn(server.place.clone(), start).await {
         Ok(child) => child.wait_with_output().await,
         Err(error) => Err(error),
     };
-    match ran {
+    match outcome {
         Ok(output) => {
             let mut text = [output.stdout, output.stderr].concat();
-            text.truncate(OUTPUT);
+            text.truncate(MAX_OUTPUT_BYTES);
             let text = String::from_utf8_lossy(&text);
             if output.status.success() {
                 return (StatusCode::OK, json!({"output": text}));
@@ -165,7 +168,7 @@ async fn shell(server: &ContainerServer, command: &str) -> (StatusCode, Value) {
             let error = format!("exit status {}", exec::code(output.status));
             (StatusCode::EXPECTATION_FAILED, json!({"output": text, "error": error}))
         }
-        Err(error) => failed(&error.to_string()),
+        Err(error) => failure_response(&error.to_string()),
     }
 }
 

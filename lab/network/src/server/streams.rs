@@ -23,19 +23,19 @@ pub(super) fn bind<T: Send>(
     })
 }
 
-fn ready(listener: std::net::TcpListener) -> io::Result<TcpListener> {
+fn register_with_tokio(listener: std::net::TcpListener) -> io::Result<TcpListener> {
     listener.set_nonblocking(true)?;
     TcpListener::from_std(listener)
 }
 
 /// Opens a TCP listener.
 pub(super) fn tcp(namespace: &Namespace, port: u16) -> io::Result<TcpListener> {
-    bind(namespace, port, std::net::TcpListener::bind::<SocketAddr>).and_then(ready)
+    bind(namespace, port, std::net::TcpListener::bind::<SocketAddr>).and_then(register_with_tokio)
 }
 
 /// Opens an SCTP listener.
 pub(super) fn sctp(namespace: &Namespace, port: u16) -> io::Result<TcpListener> {
-    bind(namespace, port, sctp::listen).and_then(ready)
+    bind(namespace, port, sctp::listen).and_then(register_with_tokio)
 }
 
 /// Returns the CA that signs the pods' certificates. No client trusts it.

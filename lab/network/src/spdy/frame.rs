@@ -65,10 +65,10 @@ pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Opti
     if version != VERSION {
         return Err(malformed(&format!("version {version}, not {VERSION}")));
     }
-    control(u16::from_be_bytes([third, fourth]), fin, &body).map(Some)
+    decode_control_frame(u16::from_be_bytes([third, fourth]), fin, &body).map(Some)
 }
 
-fn control(kind: u16, fin: bool, body: &[u8]) -> io::Result<Frame> {
+fn decode_control_frame(kind: u16, fin: bool, body: &[u8]) -> io::Result<Frame> {
     let number = || {
         let bytes = body.first_chunk::<4>().ok_or_else(|| malformed("truncated frame"))?;
         Ok::<_, io::Error>(u32::from_be_bytes(*bytes))
@@ -96,30 +96,34 @@ impl Frame {
         match self {
             Self::SynStream { stream, fin, headers } => {
                 let head = [stream.to_be_bytes(), [0; 4]].concat();
-                packed(SYN_STREAM, *fin, &[&head, &[0; 2], headers])
+                encode_control_frame(SYN_STREAM, *fin, &[&head, &[0; 2], headers])
             }
-            Self::SynReply { stream, headers } => packed(SYN_REPLY, false, &[&stream.to_be_bytes(), headers]),
-            Self::RstStream { stream } => {
-                packed(RST_STREAM, false, &[&stream.to_be_bytes(), &REFUSED_STREAM.to_be_bytes()])
+            Self::SynReply { stream, headers } => {
+                encode_control_frame(SYN_REPLY, false, &[&stream.to_be_bytes(), headers])
             }
-            Self::Ping(number) => packed(PING, false, &[&number.to_be_bytes()]),
-            Self::GoAway => packed(GO_AWAY, false, &[&[0; 8]]),
-            Self::Data { stream, fin, bytes } => head((*stream).to_be_bytes(), *fin, &[bytes]),
+            Self::RstStream { stream } => encode_control_frame(
+                RST_STREAM,
+                false,
+                &[&stream.to_be_bytes(), &REFUSED_STREAM.to_be_bytes()],
+            ),
+            Self::Ping(number) => encode_control_frame(PING, false, &[&number.to_be_bytes()]),
+            Self::GoAway => encode_control_frame(GO_AWAY, false, &[&[0; 8]]),
+            Self::Data { stream, fin, bytes } => encode_frame((*stream).to_be_bytes(), *fin, &[bytes]),
             Self::Other => Vec::new(),
         }
     }
 }
 
-fn packed(kind: u16, fin: bool, parts: &[&[u8]]) -> Vec<u8> {
+fn encode_control_frame(kind: u16, fin: bool, parts: &[&[u8]]) -> Vec<u8> {
     let ([high, low], [first, second]) = (VERSION.to_be_bytes(), kind.to_be_bytes());
-    head([high | CONTROL, low, first, second], fin, parts)
+    encode_frame([high | CONTROL, low, first, second], fin, parts)
 }
 
-fn head(begin: [u8; 4], fin: bool, parts: &[&[u8]]) -> Vec<u8> {
+fn encode_frame(first_word: [u8; 4], fin: bool, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let [_, length @ ..] = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     let flags = if fin { FIN } else { 0 };
-    let mut all = [begin.as_slice(), &[flags], &length].concat();
+    let mut all = [first_word.as_slice(), &[flags], &length].concat();
     for part in parts {
         all.extend_from_slice(part);
     }

@@ -28,7 +28,7 @@ impl Reader {
     pub(super) fn read(&mut self, mut compressed: &[u8]) -> io::Result<Headers> {
         let mut plain = Vec::new();
         loop {
-            let (taken, produced) = (self.0.total_in(), plain.len());
+            let (consumed_before, produced) = (self.0.total_in(), plain.len());
             plain.reserve(CHUNK);
             let status = match self.0.decompress_vec(compressed, &mut plain, FlushDecompress::Sync) {
                 Ok(status) => status,
@@ -38,12 +38,12 @@ impl Reader {
                 }
                 Err(error) => return Err(malformed(error)),
             };
-            let took = usize::try_from(self.0.total_in() - taken).map_err(malformed)?;
-            compressed = &compressed[took..];
+            let consumed = usize::try_from(self.0.total_in() - consumed_before).map_err(malformed)?;
+            compressed = &compressed[consumed..];
             if plain.len() > MAX_HEADER_BYTES {
                 return Err(malformed(format_args!("more than {MAX_HEADER_BYTES} bytes")));
             }
-            let idle = took == 0 && plain.len() == produced && status == Status::BufError;
+            let idle = consumed == 0 && plain.len() == produced && status == Status::BufError;
             if idle || (compressed.is_empty() && plain.len() < plain.capacity()) {
                 return parse(&plain);
             }
@@ -53,18 +53,18 @@ impl Reader {
 
 /// Parses a header block: a four-byte count, followed by names and values that each have a four-byte length.
 fn parse(mut plain: &[u8]) -> io::Result<Headers> {
-    let count = number(&mut plain)?;
-    (0..count).map(|_| Ok((text(&mut plain)?, text(&mut plain)?))).collect()
+    let count = read_length(&mut plain)?;
+    (0..count).map(|_| Ok((read_string(&mut plain)?, read_string(&mut plain)?))).collect()
 }
 
-fn number(from: &mut &[u8]) -> io::Result<usize> {
+fn read_length(from: &mut &[u8]) -> io::Result<usize> {
     let (bytes, rest) = from.split_first_chunk::<4>().ok_or_else(|| malformed("truncated"))?;
     *from = rest;
     usize::try_from(u32::from_be_bytes(*bytes)).map_err(malformed)
 }
 
-fn text(from: &mut &[u8]) -> io::Result<String> {
-    let length = number(from)?;
+fn read_string(from: &mut &[u8]) -> io::Result<String> {
+    let length = read_length(from)?;
     let (bytes, rest) = from.split_at_checked(length).ok_or_else(|| malformed("truncated"))?;
     *from = rest;
     Ok(String::from_utf8_lossy(bytes).into_owned())
@@ -82,22 +82,22 @@ impl Writer {
 
     pub(super) fn write(&mut self, headers: &Headers) -> io::Result<Vec<u8>> {
         let mut plain = Vec::new();
-        let number = |plain: &mut Vec<u8>, length: usize| {
+        let write_length = |plain: &mut Vec<u8>, length: usize| {
             plain.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
         };
-        number(&mut plain, headers.len());
+        write_length(&mut plain, headers.len());
         for word in headers.iter().flat_map(|(name, value)| [name, value]) {
-            number(&mut plain, word.len());
+            write_length(&mut plain, word.len());
             plain.extend_from_slice(word.as_bytes());
         }
         let mut compressed = Vec::new();
         let mut rest = plain.as_slice();
         loop {
-            let taken = self.0.total_in();
+            let consumed_before = self.0.total_in();
             compressed.reserve(CHUNK);
             self.0.compress_vec(rest, &mut compressed, FlushCompress::Sync).map_err(malformed)?;
-            let took = usize::try_from(self.0.total_in() - taken).map_err(malformed)?;
-            rest = &rest[took..];
+            let consumed = usize::try_from(self.0.total_in() - consumed_before).map_err(malformed)?;
+            rest = &rest[consumed..];
             if rest.is_empty() && compressed.len() < compressed.capacity() {
                 return Ok(compressed);
             }
@@ -109,8 +109,8 @@ impl Writer {
 mod tests {
     use super::*;
 
-    fn headers(of: &[(&str, &str)]) -> Headers {
-        of.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    fn headers(pairs: &[(&str, &str)]) -> Headers {
+        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
     #[test]
@@ -122,8 +122,8 @@ mod tests {
     fn headers_of_successive_streams_survive_a_round_trip() {
         let (mut writer, mut reader) = (Writer::new().unwrap(), Reader::new());
         let long = "x".repeat(10_000);
-        for of in [&[("streamtype", "error"), ("port", "8080")][..], &[], &[("streamtype", &long)]] {
-            let wanted = headers(of);
+        for pairs in [&[("streamtype", "error"), ("port", "8080")][..], &[], &[("streamtype", &long)]] {
+            let wanted = headers(pairs);
             let compressed = writer.write(&wanted).unwrap();
             assert_eq!(reader.read(&compressed).unwrap(), wanted);
         }

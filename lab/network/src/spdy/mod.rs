@@ -49,7 +49,7 @@ pub(crate) struct Session<T> {
     from: ReadHalf<T>,
     headers: Reader,
     open: HashMap<u32, mpsc::Sender<Vec<u8>>>,
-    out: mpsc::Sender<Out>,
+    out: mpsc::Sender<WriterMessage>,
     writing: JoinHandle<io::Result<()>>,
 }
 
@@ -67,11 +67,11 @@ pub(crate) struct Stream {
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     stream: u32,
-    out: mpsc::Sender<Out>,
+    out: mpsc::Sender<WriterMessage>,
 }
 
 #[derive(Debug)]
-enum Out {
+enum WriterMessage {
     Frame(Frame),
     Reply(u32),
 }
@@ -79,7 +79,7 @@ enum Out {
 impl Stream {
     /// Returns the value of a header. The name is case-insensitive.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        let found = self.headers.iter().find(|(of, _)| of.eq_ignore_ascii_case(name));
+        let found = self.headers.iter().find(|(header_name, _)| header_name.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value.as_str())
     }
 }
@@ -97,7 +97,7 @@ impl Outgoing {
 
     async fn data(&self, bytes: Vec<u8>, fin: bool) -> bool {
         let data = Frame::Data { stream: self.stream, fin, bytes };
-        self.out.send(Out::Frame(data)).await.is_ok()
+        self.out.send(WriterMessage::Frame(data)).await.is_ok()
     }
 }
 
@@ -122,11 +122,11 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
                     if self.open.len() < MAX_STREAMS {
                         return Ok(Some(self.accept_stream(stream, fin, headers).await));
                     }
-                    self.send_frame(Out::Frame(Frame::RstStream { stream })).await;
+                    self.send_frame(WriterMessage::Frame(Frame::RstStream { stream })).await;
                 }
                 Frame::Data { stream, fin, bytes } => self.receive_data(stream, fin, bytes).await,
                 Frame::RstStream { stream } => drop(self.open.remove(&stream)),
-                Frame::Ping(number) => self.send_frame(Out::Frame(Frame::Ping(number))).await,
+                Frame::Ping(number) => self.send_frame(WriterMessage::Frame(Frame::Ping(number))).await,
                 Frame::GoAway => return Ok(None),
                 Frame::SynReply { .. } | Frame::Other => {}
             }
@@ -139,7 +139,7 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
         if !fin {
             self.open.insert(stream, reader);
         }
-        self.send_frame(Out::Reply(stream)).await;
+        self.send_frame(WriterMessage::Reply(stream)).await;
         Stream { headers, incoming, outgoing: Outgoing { stream, out: self.out.clone() } }
     }
 
@@ -155,7 +155,7 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
         }
     }
 
-    async fn send_frame(&mut self, out: Out) {
+    async fn send_frame(&mut self, out: WriterMessage) {
         let _ = self.out.send(out).await;
     }
 
@@ -175,13 +175,13 @@ impl<T> Drop for Session<T> {
 
 async fn write(
     mut to: impl AsyncWrite + Unpin,
-    mut queue: mpsc::Receiver<Out>,
+    mut queue: mpsc::Receiver<WriterMessage>,
     mut headers: headers::Writer,
 ) -> io::Result<()> {
     while let Some(out) = queue.recv().await {
         let frame = match out {
-            Out::Frame(frame) => frame,
-            Out::Reply(stream) => Frame::SynReply { stream, headers: headers.write(&Vec::new())? },
+            WriterMessage::Frame(frame) => frame,
+            WriterMessage::Reply(stream) => Frame::SynReply { stream, headers: headers.write(&Vec::new())? },
         };
         to.write_all(&frame.bytes()).await?;
         to.flush().await?;
@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     /// Returns a session, and the connection of a client that has opened `streams` and then sent the frames in `after`.
-    async fn opened(
+    async fn session_with_streams(
         streams: &[(u32, &str)],
         after: &[Frame],
     ) -> (Session<tokio::io::DuplexStream>, tokio::io::DuplexStream) {
@@ -261,7 +261,7 @@ mod tests {
             data(3, true, b"!"),
             Frame::GoAway,
         ];
-        let (mut session, mut client) = opened(&[(1, "error"), (3, "data")], &frames).await;
+        let (mut session, mut client) = session_with_streams(&[(1, "error"), (3, "data")], &frames).await;
         let mut first = session.next().await.unwrap().unwrap();
         let mut second = session.next().await.unwrap().unwrap();
         assert_eq!((first.header("streamType"), second.header("StreamType")), (Some("error"), Some("data")));
@@ -287,12 +287,12 @@ mod tests {
     async fn a_stream_over_the_limit_is_rejected() {
         let streams: Vec<(u32, &str)> =
             (0..=u32::try_from(MAX_STREAMS).unwrap()).map(|n| (2 * n + 1, "data")).collect();
-        let (mut session, mut client) = opened(&streams, &[Frame::GoAway]).await;
-        let mut taken = Vec::new();
+        let (mut session, mut client) = session_with_streams(&streams, &[Frame::GoAway]).await;
+        let mut accepted = Vec::new();
         while let Some(stream) = session.next().await.unwrap() {
-            taken.push(stream);
+            accepted.push(stream);
         }
-        assert_eq!(taken.len(), MAX_STREAMS);
+        assert_eq!(accepted.len(), MAX_STREAMS);
         let mut last = Frame::Other;
         for _ in 0..streams.len() {
             last = frame::read(&mut client).await.unwrap().unwrap();

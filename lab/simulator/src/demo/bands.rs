@@ -15,7 +15,7 @@ const SERVICE_CIDRS: GroupResource = ("networking.k8s.io", "servicecidrs");
 const PORT_RANGES: GroupResource = (crds::GROUP, "nodeportranges");
 
 /// The rows of the table: a Service's namespace and name, the path of a field, and whether the Service requested that field's value.
-const SHOWN: [(&str, &str, &str, &str); 5] = [
+const ROWS: [(&str, &str, &str, &str); 5] = [
     ("default", "kubernetes", "/spec/clusterIP", "yes"),
     (NAMESPACE, "hello-lb", "/spec/clusterIP", "no"),
     (NAMESPACE, "hello-np", "/spec/ports/0/nodePort", "yes"),
@@ -26,7 +26,7 @@ const SHOWN: [(&str, &str, &str, &str); 5] = [
 impl Demo {
     pub(super) fn show_bands(&self, out: &mut impl Write) -> Result<(), DemoError> {
         let ranges = self.ranges();
-        let rows = SHOWN.into_iter().filter_map(|(namespace, name, path, requested)| {
+        let rows = ROWS.into_iter().filter_map(|(namespace, name, path, requested)| {
             let service = self.local.get(SERVICES, namespace, name)?;
             let value = match service.pointer(path)? {
                 Value::String(address) => Allocated::Address(address.parse().ok()?),

@@ -270,12 +270,12 @@ impl Demo {
     /// Prints why there are no endpoints to show.
     fn explain_missing_endpoints(&self, out: &mut impl Write) -> Result<(), DemoError> {
         let slices = self.local.list(SLICES, Some(NAMESPACE));
-        let kept = slices.iter().any(|slice| {
+        let has_managed_slices = slices.iter().any(|slice| {
             slice
                 .pointer("/metadata/labels")
                 .is_some_and(|labels| labels[MANAGED_BY] == "endpointslice-controller.k8s.io")
         });
-        if !kept {
+        if !has_managed_slices {
             let text = "No EndpointSlice controller runs here, so the Services have no endpoints.";
             return Ok(writeln!(out, "\n{text}")?);
         }
@@ -301,7 +301,7 @@ impl Demo {
         let _ = self.local.delete(PODS, (NAMESPACE, name), None, Some(uid));
         let terminating =
             |slices: &[Value]| conditions_of(slices, uid).is_some_and(|found| found["terminating"] == true);
-        self.show_endpoints_once(out, terminating).await?;
+        self.show_endpoints_when(out, terminating).await?;
         let replaced = |slices: &[Value]| {
             conditions_of(slices, uid).is_none() && ready_endpoints(slices) >= 3 && have_same_pods(slices)
         };
@@ -311,7 +311,7 @@ impl Demo {
     }
 
     /// Waits for the endpoints of Service `hello` to satisfy `done`, and prints them.
-    async fn show_endpoints_once(
+    async fn show_endpoints_when(
         &self,
         out: &mut (impl Write + Send),
         done: impl Fn(&[Value]) -> bool,
@@ -406,7 +406,7 @@ fn endpoints_of<'a>(slices: &'a [Value], service: &'static str) -> impl Iterator
 
 fn conditions_of<'a>(slices: &'a [Value], uid: &str) -> Option<&'a Value> {
     endpoints(slices)
-        .find(|endpoint| endpoint.pointer("/targetRef/uid").is_some_and(|own| own == uid))?
+        .find(|endpoint| endpoint.pointer("/targetRef/uid").is_some_and(|target_uid| target_uid == uid))?
         .get("conditions")
 }
 
@@ -432,13 +432,13 @@ mod tests {
         });
         demo.create(SLICES, "EndpointSlice", NAMESPACE, &slice).unwrap();
         let mut shown = Vec::new();
-        demo.show_endpoints_once(&mut shown, |_| true).await.unwrap();
+        demo.show_endpoints_when(&mut shown, |_| true).await.unwrap();
         let text = String::from_utf8(shown).unwrap();
         assert!(text.contains("10.1.0.30") && text.ends_with("(and 45 more)\n"), "{text}");
     }
 
     #[tokio::test]
-    async fn the_demo_shows_every_type_and_can_be_shown_again() {
+    async fn the_demo_shows_every_service_type_and_can_run_twice() {
         let api = testing::api();
         let access = Access { kubeconfig: Path::new("/tmp/lab.kubeconfig"), nodes: 0 };
         let mut shown = Vec::new();

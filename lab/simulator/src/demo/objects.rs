@@ -25,7 +25,7 @@ pub(super) fn deployment() -> Value {
 /// One Service of every type. The NodePort Service requests a specific node port.
 pub(super) fn services() -> [Value; 6] {
     let ports = json!([{"name": "http", "port": 80, "targetPort": "http", "protocol": "TCP"}]);
-    let plain = json!([{"name": "http", "port": 80, "targetPort": 8080, "protocol": "TCP"}]);
+    let numeric_ports = json!([{"name": "http", "port": 80, "targetPort": 8080, "protocol": "TCP"}]);
     let service =
         |name: &str, spec: Value| json!({"metadata": {"name": name, "labels": labels()}, "spec": spec});
     [
@@ -45,7 +45,7 @@ pub(super) fn services() -> [Value; 6] {
         ),
         service("hello-headless", json!({"clusterIP": "None", "selector": labels(), "ports": ports})),
         json!({"metadata": {"name": "registry"}, "spec": {"type": "ExternalName", "externalName": "ghcr.io"}}),
-        json!({"metadata": {"name": "legacy-api"}, "spec": {"ports": plain}}),
+        json!({"metadata": {"name": "legacy-api"}, "spec": {"ports": numeric_ports}}),
     ]
 }
 

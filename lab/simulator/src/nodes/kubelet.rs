@@ -33,7 +33,7 @@ struct PodRecord {
     /// The probe results, if the pod's probes really run.
     probing: Option<Probing>,
     /// The time of the next sync that was last returned to the caller.
-    wake: Option<Timestamp>,
+    next_sync_at: Option<Timestamp>,
     /// Whether the pod has not terminated, and therefore counts against its node's capacity.
     active: bool,
 }
@@ -45,7 +45,7 @@ pub(super) struct Kubelets {
     pods: HashMap<Key, PodRecord>,
     used: BTreeSet<IpAddr>,
     /// For each node, the offset at which the search for a free address resumes, so that a released address is not reused immediately.
-    last: Vec<u32>,
+    next_offsets: Vec<u32>,
     load: Vec<usize>,
     /// Whether probes are executed instead of simulated. If so, `due_probes` holds the probes that are due.
     runs_probes: bool,
@@ -68,14 +68,14 @@ pub(super) struct DueProbe {
 }
 
 /// The error for a node that has no address left for a pod.
-pub(super) struct Full;
+pub(super) struct PodRangeFull;
 
 impl Kubelets {
     /// Creates the kubelets of these nodes. `runs_probes` is true if the pods really run and can be probed.
     pub(super) fn new(local: Local, simulated_nodes: Vec<SimulatedNode>, runs_probes: bool) -> Self {
-        let (last, load) = (vec![0; simulated_nodes.len()], vec![0; simulated_nodes.len()]);
+        let (next_offsets, load) = (vec![0; simulated_nodes.len()], vec![0; simulated_nodes.len()]);
         let (pods, used, due_probes) = (HashMap::new(), BTreeSet::new(), Vec::new());
-        Self { local, simulated_nodes, pods, used, last, load, runs_probes, due_probes }
+        Self { local, simulated_nodes, pods, used, next_offsets, load, runs_probes, due_probes }
     }
 
     /// Takes the probes that are due. Each is returned only once.
@@ -85,8 +85,8 @@ impl Kubelets {
 
     /// Records a probe result. The caller must then sync the pod.
     pub(super) fn record_result(&mut self, due_probe: &DueProbe, found: &Found, now: Timestamp) {
-        let known = self.pods.get_mut(&due_probe.key).filter(|known| known.uid == due_probe.uid);
-        if let Some(PodRecord { probing: Some(probing), clock, .. }) = known {
+        let record = self.pods.get_mut(&due_probe.key).filter(|record| record.uid == due_probe.uid);
+        if let Some(PodRecord { probing: Some(probing), clock, .. }) = record {
             probing.record_result(&due_probe.due, found, clock.read(now));
         }
     }
@@ -110,7 +110,7 @@ impl Kubelets {
     }
 
     /// Returns the index of the node with this name.
-    pub(super) fn number(&self, node: &str) -> Option<usize> {
+    pub(super) fn node_index(&self, node: &str) -> Option<usize> {
         self.simulated_nodes.iter().position(|simulated| simulated.name == node)
     }
 
@@ -121,16 +121,16 @@ impl Kubelets {
 
     /// The pods on the node.
     pub(super) fn pods_on(&self, node: usize) -> Vec<Key> {
-        let on = self.pods.iter().filter(|(_, known)| known.node == node);
+        let on = self.pods.iter().filter(|(_, record)| record.node == node);
         on.map(|(key, _)| key.clone()).collect()
     }
 
     pub(super) fn forget(&mut self, key: &Key) {
-        let Some(known) = self.pods.remove(key) else { return };
-        for address in known.addresses {
+        let Some(record) = self.pods.remove(key) else { return };
+        for address in record.addresses {
             self.used.remove(&address);
         }
-        self.load[known.node] -= usize::from(known.active);
+        self.load[record.node] -= usize::from(record.active);
     }
 
     /// Syncs a pod on a node to its state at `now`. Returns the time of the next sync.
@@ -140,21 +140,21 @@ impl Kubelets {
         pod: &Value,
         (node, readiness): (usize, Readiness),
         now: Timestamp,
-    ) -> Result<Option<Instant>, Full> {
-        if self.pods.get(key).is_some_and(|known| known.uid != meta(pod, "uid") || known.node != node) {
+    ) -> Result<Option<Instant>, PodRangeFull> {
+        if self.pods.get(key).is_some_and(|record| record.uid != meta(pod, "uid") || record.node != node) {
             self.forget(key);
         }
         if !self.pods.contains_key(key) && !self.admit(key, pod, node, now) {
-            return Err(Full);
+            return Err(PodRangeFull);
         }
-        self.count(key, pod);
+        self.update_load(key, pod);
         let deleted = !meta(pod, "deletionTimestamp").is_empty();
-        let acts = match readiness {
+        let should_sync = match readiness {
             Readiness::Ready | Readiness::Unreported => true,
             Readiness::NotReady => deleted,
             Readiness::Unknown => false,
         };
-        if !acts || (has_ended(pod) && !deleted) {
+        if !should_sync || (has_ended(pod) && !deleted) {
             return Ok(None);
         }
         match self.advance(key, pod, now) {
@@ -169,26 +169,26 @@ impl Kubelets {
 
     /// Returns the time of the pod's next sync, unless the same time was already returned.
     fn next_sync(&mut self, key: &Key, next: Option<Timestamp>) -> Option<Instant> {
-        let known = self.pods.get_mut(key)?;
-        if known.wake == next {
+        let record = self.pods.get_mut(key)?;
+        if record.next_sync_at == next {
             return None;
         }
-        known.wake = next;
-        known.clock.instant_of(next?)
+        record.next_sync_at = next;
+        record.clock.instant_of(next?)
     }
 
-    fn count(&mut self, key: &Key, pod: &Value) {
-        let Some(known) = self.pods.get_mut(key) else { return };
+    fn update_load(&mut self, key: &Key, pod: &Value) {
+        let Some(record) = self.pods.get_mut(key) else { return };
         let active = !has_ended(pod);
-        self.load[known.node] += usize::from(active);
-        self.load[known.node] -= usize::from(known.active);
-        known.active = active;
+        self.load[record.node] += usize::from(active);
+        self.load[record.node] -= usize::from(record.active);
+        record.active = active;
     }
 
     /// Admits a pod with its existing addresses or with new ones. Returns `false` if the node has no address left.
     fn admit(&mut self, key: &Key, pod: &Value, node: usize, now: Timestamp) -> bool {
         let host_network = pod.pointer("/spec/hostNetwork").and_then(Value::as_bool).unwrap_or_default();
-        let has: Vec<IpAddr> = pod
+        let existing_addresses: Vec<IpAddr> = pod
             .pointer("/status/podIPs")
             .and_then(Value::as_array)
             .into_iter()
@@ -199,19 +199,19 @@ impl Kubelets {
             pod.pointer("/status/startTime").and_then(Value::as_str).and_then(|time| time.parse().ok());
         let addresses = if host_network {
             self.simulated_nodes[node].addresses.clone()
-        } else if has.is_empty() {
-            let new = self.simulated_nodes[node].pod_addresses(&self.used, self.last[node]);
-            let Some((new, last)) = new else { return false };
-            self.last[node] = last;
+        } else if existing_addresses.is_empty() {
+            let new = self.simulated_nodes[node].pod_addresses(&self.used, self.next_offsets[node]);
+            let Some((new, offset)) = new else { return false };
+            self.next_offsets[node] = offset;
             new
         } else {
-            has
+            existing_addresses
         };
         if !host_network {
             self.used.extend(&addresses);
         }
         let start: Timestamp = started.unwrap_or(now);
-        let known = PodRecord {
+        let record = PodRecord {
             uid: meta(pod, "uid").to_owned(),
             node,
             addresses,
@@ -219,54 +219,54 @@ impl Kubelets {
             clock: Clock::starting_at(start.max(now)),
             emitted: HashMap::new(),
             probing: self.runs_probes.then(|| Probing::of(pod)),
-            wake: None,
+            next_sync_at: None,
             active: false,
         };
-        self.pods.insert(key.clone(), known);
+        self.pods.insert(key.clone(), record);
         true
     }
 
     fn advance(&mut self, key: &Key, pod: &Value, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
-        let Some(known) = self.pods.get_mut(key) else { return Ok(None) };
-        let now = known.clock.read(now);
-        let simulated = &self.simulated_nodes[known.node];
-        let place = (known.addresses.as_slice(), known.start);
-        let mut moment = lifecycle::at(pod, simulated, place, known.probing.as_ref(), now);
-        if let Some(probing) = &mut known.probing {
-            self.due_probes.extend(collect_due_probes(probing, (key, pod), &moment, now));
-            moment.next = [moment.next, probing.next()].into_iter().flatten().min();
+        let Some(record) = self.pods.get_mut(key) else { return Ok(None) };
+        let now = record.clock.read(now);
+        let simulated = &self.simulated_nodes[record.node];
+        let place = (record.addresses.as_slice(), record.start);
+        let mut pod_state = lifecycle::at(pod, simulated, place, record.probing.as_ref(), now);
+        if let Some(probing) = &mut record.probing {
+            self.due_probes.extend(collect_due_probes(probing, (key, pod), &pod_state, now));
+            pod_state.next = [pod_state.next, probing.next()].into_iter().flatten().min();
         }
         // A deleted pod that remains because of a finalizer must first get a status that shows its containers as terminated. A pod without
         // finalizers is removed without that status update.
-        if moment.ended && meta_list(pod, "finalizers").is_empty() || has_ended(pod) {
-            if moment.ended {
-                self.local.delete(PODS, (&key.0, &key.1), Some(0), Some(&known.uid))?;
+        if pod_state.ended && meta_list(pod, "finalizers").is_empty() || has_ended(pod) {
+            if pod_state.ended {
+                self.local.delete(PODS, (&key.0, &key.1), Some(0), Some(&record.uid))?;
             }
-            return Ok(moment.next);
+            return Ok(pod_state.next);
         }
-        let about = EventSubject { object: pod, component: "kubelet", host: &simulated.name };
-        for event in &moment.happened {
-            let count = known.emitted.entry(event.key.clone()).or_default();
+        let subject = EventSubject { object: pod, component: "kubelet", host: &simulated.name };
+        for event in &pod_state.pod_events {
+            let count = record.emitted.entry(event.key.clone()).or_default();
             if event.count > *count {
                 *count = event.count;
-                emit_event(&self.local, &about, event);
+                emit_event(&self.local, &subject, event);
             }
         }
-        if differs(pod, &moment) {
+        if status_differs(pod, &pod_state) {
             let after = self.local.update_status(PODS, (&key.0, &key.1), |pod| {
-                if meta(pod, "uid") == known.uid {
-                    merge(pod, &moment);
+                if meta(pod, "uid") == record.uid {
+                    merge_status(pod, &pod_state);
                 }
             })?;
             if phase(pod) == "Pending" && phase(&after) == "Running" {
                 let text = "Started the pod's containers";
-                events::emit_event(&self.local, &about, ("Normal", "Started"), text, None);
+                events::emit_event(&self.local, &subject, ("Normal", "Started"), text, None);
             }
         }
-        if moment.ended {
-            self.local.delete(PODS, (&key.0, &key.1), Some(0), Some(&known.uid))?;
+        if pod_state.ended {
+            self.local.delete(PODS, (&key.0, &key.1), Some(0), Some(&record.uid))?;
         }
-        Ok(moment.next)
+        Ok(pod_state.next)
     }
 }
 
@@ -274,11 +274,11 @@ impl Kubelets {
 fn collect_due_probes(
     probing: &mut Probing,
     (key, pod): (&Key, &Value),
-    moment: &PodState,
+    pod_state: &PodState,
     now: Timestamp,
 ) -> Vec<DueProbe> {
     let deleted = !meta(pod, "deletionTimestamp").is_empty();
-    probing.run(moment.running.iter().map(|(name, begun)| (name.as_str(), *begun)), deleted, now);
+    probing.run(pod_state.running.iter().map(|(name, begun)| (name.as_str(), *begun)), deleted, now);
     let spec = |name: &str| {
         let lists = ["/spec/containers", "/spec/initContainers"];
         let mut all = lists.iter().filter_map(|list| pod.pointer(list)?.as_array()).flatten();
@@ -293,9 +293,9 @@ fn collect_due_probes(
     due_probes.collect()
 }
 
-fn emit_event(local: &Local, about: &EventSubject<'_>, event: &PodEvent) {
+fn emit_event(local: &Local, subject: &EventSubject<'_>, event: &PodEvent) {
     let repeated = Repeated { path: event.path.clone(), key: &event.key, count: event.count };
-    events::emit_event(local, about, (event.kind, event.reason), &event.message, Some(repeated));
+    events::emit_event(local, subject, (event.kind, event.reason), &event.message, Some(repeated));
 }
 
 fn phase(pod: &Value) -> &str {
@@ -306,39 +306,39 @@ fn has_ended(pod: &Value) -> bool {
     matches!(phase(pod), "Failed" | "Succeeded")
 }
 
-fn differs(pod: &Value, moment: &PodState) -> bool {
+fn status_differs(pod: &Value, pod_state: &PodState) -> bool {
     let mut new = pod.clone();
-    merge(&mut new, moment);
+    merge_status(&mut new, pod_state);
     new != *pod
 }
 
 /// Merges the kubelet's part of the status into the pod. It keeps other components' conditions, and the transition time of a condition
 /// whose status is unchanged.
-fn merge(pod: &mut Value, moment: &PodState) {
-    let Value::Object(fields) = &moment.status else { return };
+fn merge_status(pod: &mut Value, pod_state: &PodState) {
+    let Value::Object(fields) = &pod_state.status else { return };
     for (field, value) in fields {
         if field != "conditions" {
             pod["status"][field] = value.clone();
         }
     }
-    let kubelet_conditions = moment.status["conditions"].as_array().cloned().unwrap_or_default();
+    let kubelet_conditions = pod_state.status["conditions"].as_array().cloned().unwrap_or_default();
     let mut all: Vec<Value> = pod["status"]["conditions"].as_array().cloned().unwrap_or_default();
     for mut condition in kubelet_conditions {
-        match all.iter_mut().find(|known| known["type"] == condition["type"]) {
-            Some(known) => {
-                if known["status"] == condition["status"] {
-                    condition["lastTransitionTime"] = known["lastTransitionTime"].clone();
+        match all.iter_mut().find(|existing| existing["type"] == condition["type"]) {
+            Some(existing) => {
+                if existing["status"] == condition["status"] {
+                    condition["lastTransitionTime"] = existing["lastTransitionTime"].clone();
                 }
-                *known = condition;
+                *existing = condition;
             }
             None => all.push(condition),
         }
     }
     // A pod that was created with `nodeName` never passed through a scheduler.
-    if all.iter().all(|known| known["type"] != "PodScheduled") {
+    if all.iter().all(|existing| existing["type"] != "PodScheduled") {
         all.push(json!({
             "type": "PodScheduled", "status": "True", "lastProbeTime": null,
-            "lastTransitionTime": moment.status["startTime"],
+            "lastTransitionTime": pod_state.status["startTime"],
         }));
     }
     pod["status"]["conditions"] = json!(all);

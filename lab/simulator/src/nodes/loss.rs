@@ -45,32 +45,32 @@ pub async fn run(local: &Local, times: Times, stop: impl Future<Output = ()>) ->
         let (pods, mut pod_watch) = local.list_and_watch(PODS)?;
         let mut loss_controller = NodeLossController::new(local.clone(), times);
         for pod in &pods {
-            loss_controller.place(&parse(&pod.body));
+            loss_controller.index_pod(&parse(&pod.body));
         }
         for node in &nodes {
             loss_controller.observe_node(parse(&node.body), Timestamp::now());
         }
         loss_controller.check_all_pods(Timestamp::now());
         loop {
-            let followed = tokio::select! {
+            let watch_result = tokio::select! {
                 () = &mut stop => return Ok(()),
                 batch = node_watch.next_batch() => batch.map(|events| {
                     for event in events {
-                        loss_controller.follow_node(&event, Timestamp::now());
+                        loss_controller.handle_node_event(&event, Timestamp::now());
                     }
                 }),
                 batch = pod_watch.next_batch() => batch.map(|events| {
                     for event in events {
-                        loss_controller.follow_pod(&event, Timestamp::now());
+                        loss_controller.handle_pod_event(&event, Timestamp::now());
                     }
                 }),
-                () = tokio::time::sleep(loss_controller.time_to_wake(Timestamp::now())) => {
-                    loss_controller.wake(Timestamp::now());
+                () = tokio::time::sleep(loss_controller.time_until_next_check(Timestamp::now())) => {
+                    loss_controller.run_due_checks(Timestamp::now());
                     Ok(())
                 }
             };
             // A watch has fallen too far behind, so relist.
-            if followed.is_err() {
+            if watch_result.is_err() {
                 break;
             }
         }
@@ -135,15 +135,15 @@ struct NodeLossController {
     pods: HashMap<String, BTreeSet<Key>>,
     /// The scheduled checks of pods. Every watch event of a pod can schedule the same check again, so this is a set, which keeps only one
     /// entry for each time and pod.
-    wakes: BTreeSet<(Timestamp, Key)>,
+    scheduled_checks: BTreeSet<(Timestamp, Key)>,
 }
 
 impl NodeLossController {
     fn new(local: Local, times: Times) -> Self {
-        Self { local, times, nodes: HashMap::new(), pods: HashMap::new(), wakes: BTreeSet::new() }
+        Self { local, times, nodes: HashMap::new(), pods: HashMap::new(), scheduled_checks: BTreeSet::new() }
     }
 
-    fn place(&mut self, pod: &Value) {
+    fn index_pod(&mut self, pod: &Value) {
         let node = node_of(pod);
         if !node.is_empty() {
             let key = (meta(pod, "namespace").into(), meta(pod, "name").into());
@@ -151,7 +151,7 @@ impl NodeLossController {
         }
     }
 
-    fn follow_pod(&mut self, event: &Event, now: Timestamp) {
+    fn handle_pod_event(&mut self, event: &Event, now: Timestamp) {
         let key = (Arc::clone(&event.object.namespace), Arc::clone(&event.object.name));
         let pod = parse(&event.object.body);
         if event.ty == EventType::Deleted {
@@ -163,11 +163,11 @@ impl NodeLossController {
             }
             return;
         }
-        self.place(&pod);
+        self.index_pod(&pod);
         self.check_pod(&key, now);
     }
 
-    fn follow_node(&mut self, event: &Event, now: Timestamp) {
+    fn handle_node_event(&mut self, event: &Event, now: Timestamp) {
         let name = event.object.name.to_string();
         if event.ty == EventType::Deleted {
             self.nodes.remove(&name);
@@ -187,9 +187,9 @@ impl NodeLossController {
         let was_ready = matches!(before, Some(NodeState::Present(before, _)) if taints::readiness(before) == Readiness::Ready);
         let lost = matches!(taints::readiness(&node), Readiness::NotReady | Readiness::Unknown);
         if was_ready && lost {
-            let about = EventSubject { object: &node, component: "node-controller", host: "" };
+            let subject = EventSubject { object: &node, component: "node-controller", host: "" };
             let text = format!("Node {name} status is now: NodeNotReady");
-            events::emit_event(&self.local, &about, ("Normal", "NodeNotReady"), &text, None);
+            events::emit_event(&self.local, &subject, ("Normal", "NodeNotReady"), &text, None);
         }
         if let Some(taints) = taints::corrected(&node, now) {
             let done = self.local.update(NODES, ("", &name), |node| node["spec"]["taints"] = json!(taints));
@@ -210,19 +210,19 @@ impl NodeLossController {
         }
     }
 
-    fn time_to_wake(&self, now: Timestamp) -> std::time::Duration {
+    fn time_until_next_check(&self, now: Timestamp) -> std::time::Duration {
         const IDLE_WAIT_MILLIS: i64 = 3_600_000;
         let wait = self
-            .wakes
+            .scheduled_checks
             .first()
             .map_or(IDLE_WAIT_MILLIS, |(at, _)| at.as_millisecond() - now.as_millisecond() + 1);
         std::time::Duration::from_millis(u64::try_from(wait).unwrap_or_default())
     }
 
-    fn wake(&mut self, now: Timestamp) {
+    fn run_due_checks(&mut self, now: Timestamp) {
         let mut due = BTreeSet::new();
-        while self.wakes.first().is_some_and(|(at, _)| *at <= now) {
-            due.extend(self.wakes.pop_first().map(|(_, key)| key));
+        while self.scheduled_checks.first().is_some_and(|(at, _)| *at <= now) {
+            due.extend(self.scheduled_checks.pop_first().map(|(_, key)| key));
         }
         for key in due {
             self.check_pod(&key, now);
@@ -241,13 +241,13 @@ impl NodeLossController {
         if decision.unready {
             let done = self.local.update_status(PODS, (&key.0, &key.1), |pod| mark_unready(pod, now));
             log_failure(&key.1, done);
-            let about = EventSubject { object: &pod, component: "node-controller", host: "" };
-            events::emit_event(&self.local, &about, ("Warning", "NodeNotReady"), "Node is not ready", None);
+            let subject = EventSubject { object: &pod, component: "node-controller", host: "" };
+            events::emit_event(&self.local, &subject, ("Warning", "NodeNotReady"), "Node is not ready", None);
         }
         match decision.action {
             PodAction::Keep(None) => {}
             PodAction::Keep(Some(again)) => {
-                self.wakes.insert((again, key.clone()));
+                self.scheduled_checks.insert((again, key.clone()));
             }
             // When a Node is recreated, a pod's watch event may arrive before the Node's watch event, so check in the store whether the
             // Node exists.
@@ -263,28 +263,37 @@ impl NodeLossController {
 
     /// Force-deletes a pod whose status no kubelet will report again.
     fn remove(&self, key: &Key, pod: &Value, why: Option<(&str, &str)>, now: Timestamp) {
-        let place = (&*key.0, &*key.1);
+        let namespaced_name = (&*key.0, &*key.1);
         let ended = matches!(pod["status"]["phase"].as_str(), Some("Failed" | "Succeeded"));
         if !ended {
-            let done = self.local.update_status(PODS, place, |pod| {
+            let done = self.local.update_status(PODS, namespaced_name, |pod| {
                 pod["status"]["phase"] = json!("Failed");
                 if let Some(why) = why {
                     mark_disrupted(pod, why, now);
                 }
             });
-            log_failure(place.1, done);
+            log_failure(namespaced_name.1, done);
         }
-        log_failure(place.1, self.local.delete(PODS, place, Some(0), Some(meta(pod, "uid"))));
+        log_failure(
+            namespaced_name.1,
+            self.local.delete(PODS, namespaced_name, Some(0), Some(meta(pod, "uid"))),
+        );
     }
 
     fn evict(&self, key: &Key, pod: &Value, now: Timestamp) {
-        let place = (&*key.0, &*key.1);
-        let about = EventSubject { object: pod, component: "taint-eviction-controller", host: "" };
-        let text = format!("Marking for deletion Pod {}/{}", place.0, place.1);
-        events::emit_event(&self.local, &about, ("Normal", "TaintManagerEviction"), &text, None);
+        let namespaced_name = (&*key.0, &*key.1);
+        let subject = EventSubject { object: pod, component: "taint-eviction-controller", host: "" };
+        let text = format!("Marking for deletion Pod {}/{}", namespaced_name.0, namespaced_name.1);
+        events::emit_event(&self.local, &subject, ("Normal", "TaintManagerEviction"), &text, None);
         let why = ("DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint");
-        log_failure(place.1, self.local.update_status(PODS, place, |pod| mark_disrupted(pod, why, now)));
-        log_failure(place.1, self.local.delete(PODS, place, None, Some(meta(pod, "uid"))));
+        log_failure(
+            namespaced_name.1,
+            self.local.update_status(PODS, namespaced_name, |pod| mark_disrupted(pod, why, now)),
+        );
+        log_failure(
+            namespaced_name.1,
+            self.local.delete(PODS, namespaced_name, None, Some(meta(pod, "uid"))),
+        );
     }
 }
 
@@ -356,7 +365,7 @@ mod tests {
         let mut loss_controller =
             NodeLossController::new(local.clone(), Times { quarantine: SignedDuration::ZERO });
         for pod in local.list(PODS, None) {
-            loss_controller.place(&pod);
+            loss_controller.index_pod(&pod);
         }
         loss_controller.check_all_pods(at(100));
         let pods = local.list(PODS, None);

@@ -8,9 +8,9 @@ const NOT_FOUND_PATHS: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/fail
 /// The restart backoff of a terminated container, in milliseconds.
 pub(super) const BACK_OFF: i64 = 10_000;
 /// The delay before the first restart of a container that a probe killed, in milliseconds.
-pub(super) const RESTART: i64 = 1_000;
+pub(super) const FIRST_RESTART_DELAY: i64 = 1_000;
 /// The exit code of a container that is killed.
-pub(super) const KILLED: i64 = 137;
+pub(super) const KILLED_EXIT_CODE: i64 = 137;
 
 /// The type of a container probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +62,7 @@ pub(super) struct Failing {
     /// The number of consecutive failures after which the probe counts as failed.
     pub threshold: i64,
     /// The way in which each attempt fails.
-    pub finds: FailureKind,
+    pub failure_kind: FailureKind,
 }
 
 /// The way in which a probe fails.
@@ -93,12 +93,12 @@ pub(super) fn probe(container: &Value, kind: ProbeKind) -> Probe {
     };
     let number = |field: &str| probe.get(field).and_then(Value::as_i64).unwrap_or_default().max(0);
     let seconds = |field: &str| number(field).saturating_mul(1000);
-    if let Some(finds) = fails(probe) {
+    if let Some(failure_kind) = predict_failure(probe) {
         return Probe::NeverPasses(Failing {
             first: seconds("initialDelaySeconds").saturating_add(1000),
             period: seconds("periodSeconds").max(1000),
             threshold: number("failureThreshold").max(1),
-            finds,
+            failure_kind,
         });
     }
     let tries = number("successThreshold").max(1) - 1;
@@ -107,7 +107,7 @@ pub(super) fn probe(container: &Value, kind: ProbeKind) -> Probe {
     )
 }
 
-fn fails(probe: &Value) -> Option<FailureKind> {
+fn predict_failure(probe: &Value) -> Option<FailureKind> {
     if let Some(path) = probe.pointer("/httpGet/path").and_then(Value::as_str) {
         let path = path.split('?').next().unwrap_or_default().trim_end_matches('/');
         return NOT_FOUND_PATHS.contains(&path).then_some(FailureKind::NotFound);
@@ -119,8 +119,8 @@ fn fails(probe: &Value) -> Option<FailureKind> {
 }
 
 /// Returns the kubelet's message for a probe failure.
-pub(super) fn words(finds: FailureKind) -> &'static str {
-    match finds {
+pub(super) fn failure_message(failure_kind: FailureKind) -> &'static str {
+    match failure_kind {
         FailureKind::NotFound => "HTTP probe failed with statuscode: 404",
         FailureKind::CommandFailed => "",
     }
@@ -142,8 +142,8 @@ mod tests {
 
     use super::*;
 
-    fn never(first: i64, period: i64, threshold: i64, finds: FailureKind) -> Probe {
-        Probe::NeverPasses(Failing { first, period, threshold, finds })
+    fn never(first: i64, period: i64, threshold: i64, failure_kind: FailureKind) -> Probe {
+        Probe::NeverPasses(Failing { first, period, threshold, failure_kind })
     }
 
     #[rstest]
@@ -158,14 +158,15 @@ mod tests {
         never(1000, 1000, 1, FailureKind::CommandFailed))]
     #[case(json!({"readinessProbe": {"exec": {"command": ["sh", "-c", "exit 0"]}}}), Probe::PassesAfter(0))]
     #[case(json!({"readinessProbe": {"tcpSocket": {"port": 80}}}), Probe::PassesAfter(0))]
-    fn probe_outcomes_are_predicted_from_the_spec(#[case] container: Value, #[case] comes_to: Probe) {
-        assert_eq!(probe(&container, ProbeKind::Readiness), comes_to);
+    fn probe_outcomes_are_predicted_from_the_spec(#[case] container: Value, #[case] expected: Probe) {
+        assert_eq!(probe(&container, ProbeKind::Readiness), expected);
         assert_eq!(probe(&container, ProbeKind::Liveness), Probe::PassesAfter(0));
     }
 
     #[test]
     fn failures_are_counted_up_to_the_threshold() {
-        let failing = Failing { first: 1000, period: 5000, threshold: 3, finds: FailureKind::NotFound };
+        let failing =
+            Failing { first: 1000, period: 5000, threshold: 3, failure_kind: FailureKind::NotFound };
         let counts: Vec<i64> =
             [999, 1000, 5999, 6000, 11_000].iter().map(|age| failing.failures(*age)).collect();
         assert_eq!(counts, [0, 1, 1, 2, 3]);

@@ -6,7 +6,7 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::probes::{BACK_OFF, KILLED, ProbeKind, RESTART};
+use super::probes::{BACK_OFF, FIRST_RESTART_DELAY, KILLED_EXIT_CODE, ProbeKind};
 
 /// The result of one probe attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,19 +78,19 @@ struct ProbeState {
     /// The initial delay in milliseconds. `period` has the same unit.
     delay: i64,
     period: i64,
-    /// The number of consecutive successes that the probe needs to pass. `failures` is the number of consecutive failures after which the
-    /// probe counts as failed.
-    successes: i64,
-    failures: i64,
+    /// The number of consecutive successes that the probe needs to pass. `failure_threshold` is the number of consecutive failures
+    /// after which the probe counts as failed.
+    success_threshold: i64,
+    failure_threshold: i64,
     /// When the probe runs next, or `None` while it is disabled or in flight.
     next: Option<Timestamp>,
     streak: i64,
-    passing: bool,
+    last_attempt_passed: bool,
     passes: Option<bool>,
     since: Option<Timestamp>,
-    failed: i64,
+    total_failures: i64,
     kills: i64,
-    found: String,
+    last_failure: String,
 }
 
 /// The restart policy of a container.
@@ -123,23 +123,23 @@ pub(super) struct Probing {
 impl ProbeState {
     fn of(container: &Value, kind: ProbeKind) -> Option<Self> {
         let probe = container.get(kind.field()).filter(|probe| probe.is_object())?;
-        let number = |field: &str, default: i64, least: i64| {
-            probe.get(field).and_then(Value::as_i64).unwrap_or(default).max(least)
+        let number = |field: &str, default: i64, minimum: i64| {
+            probe.get(field).and_then(Value::as_i64).unwrap_or(default).max(minimum)
         };
         Some(Self {
             kind,
             delay: number("initialDelaySeconds", 0, 0).saturating_mul(1000),
             period: number("periodSeconds", 10, 1).saturating_mul(1000),
-            successes: number("successThreshold", 1, 1),
-            failures: number("failureThreshold", 3, 1),
+            success_threshold: number("successThreshold", 1, 1),
+            failure_threshold: number("failureThreshold", 3, 1),
             next: None,
             streak: 0,
-            passing: false,
+            last_attempt_passed: false,
             passes: None,
             since: None,
-            failed: 0,
+            total_failures: 0,
             kills: 0,
-            found: String::new(),
+            last_failure: String::new(),
         })
     }
 
@@ -151,12 +151,12 @@ impl ProbeState {
     fn count(&mut self, found: &Found, now: Timestamp) -> Option<bool> {
         let passed = *found == Found::Passed;
         if let Found::Failed(why) = found {
-            self.failed += 1;
-            self.found.clone_from(why);
+            self.total_failures += 1;
+            self.last_failure.clone_from(why);
         }
-        self.streak = if self.passing == passed { self.streak + 1 } else { 1 };
-        self.passing = passed;
-        let enough = self.streak >= if passed { self.successes } else { self.failures };
+        self.streak = if self.last_attempt_passed == passed { self.streak + 1 } else { 1 };
+        self.last_attempt_passed = passed;
+        let enough = self.streak >= if passed { self.success_threshold } else { self.failure_threshold };
         if !enough || self.passes == Some(passed) {
             return None;
         }
@@ -192,9 +192,9 @@ impl Container {
         }
     }
 
-    fn end(&mut self, exit_code: i64, by_probe: bool, now: Timestamp) {
+    fn end(&mut self, exit_code: i64, killed_by_probe: bool, now: Timestamp) {
         let Some(begun) = self.begun.take() else { return };
-        let pause = if by_probe && self.run == 0 { RESTART } else { BACK_OFF };
+        let pause = if killed_by_probe && self.run == 0 { FIRST_RESTART_DELAY } else { BACK_OFF };
         let again = self.restart == Restart::Always || (self.restart == Restart::OnFailure && exit_code != 0);
         let resumes = again.then(|| after(now, pause));
         self.stop = Some(Stop { begun, ended: now, exit_code, resumes });
@@ -262,20 +262,22 @@ impl Probing {
     }
 
     /// Records the result of a probe.
-    pub(super) fn record_result(&mut self, asked: &Due, found: &Found, now: Timestamp) {
+    pub(super) fn record_result(&mut self, attempt: &Due, found: &Found, now: Timestamp) {
         let deleted = self.deleted;
-        let Some(container) = self.containers.get_mut(asked.container) else { return };
-        if container.run != asked.run || container.begun.is_none() {
+        let Some(container) = self.containers.get_mut(attempt.container) else { return };
+        if container.run != attempt.run || container.begun.is_none() {
             return;
         }
-        let Some(probe) = container.probes.iter_mut().find(|probe| probe.kind == asked.kind) else { return };
+        let Some(probe) = container.probes.iter_mut().find(|probe| probe.kind == attempt.kind) else {
+            return;
+        };
         let verdict = probe.count(found, now);
-        let over = probe.kind == ProbeKind::Startup && probe.passes == Some(true);
-        probe.next = (!over).then(|| after(now, probe.period));
-        match (asked.kind, verdict) {
+        let startup_finished = probe.kind == ProbeKind::Startup && probe.passes == Some(true);
+        probe.next = (!startup_finished).then(|| after(now, probe.period));
+        match (attempt.kind, verdict) {
             (ProbeKind::Startup | ProbeKind::Liveness, Some(false)) if !deleted => {
                 probe.kills += 1;
-                container.end(KILLED, true, now);
+                container.end(KILLED_EXIT_CODE, true, now);
             }
             (ProbeKind::Startup, Some(true)) => container.begin(now),
             _ => {}
@@ -309,7 +311,8 @@ impl Probing {
         let container = self.containers.iter().find(|container| container.name == name)?;
         let readiness = container.probes.iter().find(|probe| probe.kind == ProbeKind::Readiness);
         let startup = container.probes.iter().find(|probe| probe.kind == ProbeKind::Startup);
-        let summary = |probe: &ProbeState| (probe.kind, probe.failed, probe.kills, probe.found.clone());
+        let summary =
+            |probe: &ProbeState| (probe.kind, probe.total_failures, probe.kills, probe.last_failure.clone());
         Some(Observed {
             stops: container.run,
             stop: container.stop,
@@ -344,15 +347,15 @@ mod tests {
     }
 
     /// Gives the result `found` to every probe that is due up to `until`. Returns the number of attempts and the container's final state.
-    fn answer(probing: &mut Probing, until: i64, found: &Found) -> (usize, Observed) {
-        let mut asked = 0;
+    fn run_probes_until(probing: &mut Probing, until: i64, found: &Found) -> (usize, Observed) {
+        let mut attempts = 0;
         while let Some(next) = probing.next().filter(|next| *next <= at(until)) {
             for due in probing.due(next) {
-                asked += 1;
+                attempts += 1;
                 probing.record_result(&due, found, next);
             }
         }
-        (asked, probing.observed("c").unwrap())
+        (attempts, probing.observed("c").unwrap())
     }
 
     fn failed() -> Found {
@@ -365,13 +368,13 @@ mod tests {
             "successThreshold": 2, "failureThreshold": 3}}));
         assert_eq!(probing.next(), Some(at(3000)));
         assert!(!probing.observed("c").unwrap().ready);
-        let (asked, seen) = answer(&mut probing, 3000, &Found::Passed);
-        assert_eq!((asked, seen.ready), (1, false));
-        let (_, seen) = answer(&mut probing, 8000, &Found::Passed);
+        let (attempts, seen) = run_probes_until(&mut probing, 3000, &Found::Passed);
+        assert_eq!((attempts, seen.ready), (1, false));
+        let (_, seen) = run_probes_until(&mut probing, 8000, &Found::Passed);
         assert_eq!((seen.ready, seen.since), (true, Some(at(8000))));
-        let (asked, seen) = answer(&mut probing, 18_000, &failed());
-        assert_eq!((asked, seen.ready), (2, true));
-        let (_, seen) = answer(&mut probing, 23_000, &failed());
+        let (attempts, seen) = run_probes_until(&mut probing, 18_000, &failed());
+        assert_eq!((attempts, seen.ready), (2, true));
+        let (_, seen) = run_probes_until(&mut probing, 23_000, &failed());
         assert_eq!((seen.ready, seen.since, seen.stops), (false, Some(at(23_000)), 0));
         assert_eq!(
             seen.failures,
@@ -382,15 +385,16 @@ mod tests {
     #[test]
     fn a_failed_liveness_probe_restarts_the_container() {
         let mut probing = probing(json!({"livenessProbe": {"periodSeconds": 1, "failureThreshold": 2}}));
-        let (_, seen) = answer(&mut probing, 1000, &Found::Passed);
+        let (_, seen) = run_probes_until(&mut probing, 1000, &Found::Passed);
         assert_eq!((seen.ready, seen.stops), (true, 0));
-        let (asked, seen) = answer(&mut probing, 60_000, &failed());
-        let stop = Stop { begun: at(1000), ended: at(3000), exit_code: KILLED, resumes: Some(at(4000)) };
-        assert_eq!((asked, seen.stops, seen.stop), (2, 1, Some(stop)));
+        let (attempts, seen) = run_probes_until(&mut probing, 60_000, &failed());
+        let stop =
+            Stop { begun: at(1000), ended: at(3000), exit_code: KILLED_EXIT_CODE, resumes: Some(at(4000)) };
+        assert_eq!((attempts, seen.stops, seen.stop), (2, 1, Some(stop)));
         assert_eq!((seen.failures[0].1, seen.failures[0].2), (2, 1));
         // The second run is probed like the first, but the pause after it is longer.
         probing.run([("c", at(4000))].into_iter(), false, at(4000));
-        let (_, seen) = answer(&mut probing, 60_000, &failed());
+        let (_, seen) = run_probes_until(&mut probing, 60_000, &failed());
         assert_eq!(seen.stop.and_then(|stop| stop.resumes), Some(at(5000 + BACK_OFF)));
     }
 
@@ -398,10 +402,10 @@ mod tests {
     fn other_probes_wait_for_the_startup_probe() {
         let mut probing = probing(json!({"startupProbe": {"periodSeconds": 1, "failureThreshold": 30},
             "readinessProbe": {"periodSeconds": 1}, "livenessProbe": {"periodSeconds": 1}}));
-        let (asked, seen) = answer(&mut probing, 5000, &failed());
-        assert_eq!((asked, seen.started, seen.ready), (5, false, false));
-        let (asked, seen) = answer(&mut probing, 6000, &Found::Passed);
-        assert_eq!((asked, seen.started, seen.ready), (3, true, true));
+        let (attempts, seen) = run_probes_until(&mut probing, 5000, &failed());
+        assert_eq!((attempts, seen.started, seen.ready), (5, false, false));
+        let (attempts, seen) = run_probes_until(&mut probing, 6000, &Found::Passed);
+        assert_eq!((attempts, seen.started, seen.ready), (3, true, true));
     }
 
     #[test]
@@ -419,7 +423,7 @@ mod tests {
     fn a_pod_that_is_deleted_is_not_killed_by_its_probes() {
         let mut probing = probing(json!({"livenessProbe": {"periodSeconds": 1, "failureThreshold": 1}}));
         probing.run(std::iter::empty(), true, at(1000));
-        let (_, seen) = answer(&mut probing, 4000, &failed());
+        let (_, seen) = run_probes_until(&mut probing, 4000, &failed());
         assert_eq!(seen.stops, 0);
     }
 }

@@ -69,7 +69,7 @@ pub(super) fn label_network(local: &Local, has_network: bool) -> Result<(), ApiE
     for node in local.list(NODES, None).iter().filter(|node| is_simulated(node)) {
         ignore_not_found(local.update(NODES, ("", meta(node, "name")), |node| {
             if has_network {
-                forget(node, "/metadata/labels", NO_NETWORK);
+                remove_key(node, "/metadata/labels", NO_NETWORK);
             } else {
                 node["metadata"]["labels"][NO_NETWORK] = json!("true");
             }
@@ -83,8 +83,8 @@ pub(super) fn label_network(local: &Local, has_network: bool) -> Result<(), ApiE
 /// # Errors
 /// Fails if the API server rejects an update.
 pub(super) fn report(local: &Local, simulated: &SimulatedNode, now: Timestamp) -> Result<(), ApiError> {
-    let place = ("", simulated.name.as_str());
-    ignore_not_found(local.update(NODES, place, |node| {
+    let namespaced_name = ("", simulated.name.as_str());
+    ignore_not_found(local.update(NODES, namespaced_name, |node| {
         if let Value::Object(labels) = simulated.labels() {
             for (label, value) in labels {
                 let known = &mut node["metadata"]["labels"][label];
@@ -96,7 +96,7 @@ pub(super) fn report(local: &Local, simulated: &SimulatedNode, now: Timestamp) -
         node["metadata"]["annotations"][SIMULATED] = json!("true");
         node["metadata"]["annotations"][GIVEN_ZONE] = json!(simulated.zone);
         if simulated.zone.is_none() {
-            forget(node, "/metadata/annotations", GIVEN_ZONE);
+            remove_key(node, "/metadata/annotations", GIVEN_ZONE);
         }
         if node.pointer("/spec/podCIDRs").is_none_or(|ranges| ranges.as_array().is_none_or(Vec::is_empty)) {
             let ranges = simulated.shown_ranges();
@@ -104,7 +104,9 @@ pub(super) fn report(local: &Local, simulated: &SimulatedNode, now: Timestamp) -
             node["spec"]["podCIDRs"] = ranges;
         }
     }))?;
-    ignore_not_found(local.update_status(NODES, place, |node| node["status"] = simulated.status(now)))
+    ignore_not_found(
+        local.update_status(NODES, namespaced_name, |node| node["status"] = simulated.status(now)),
+    )
 }
 
 fn create(local: &Local, simulated: &SimulatedNode, now: Timestamp) -> Result<(), ApiError> {
@@ -168,12 +170,12 @@ fn move_to_zone(simulated: &SimulatedNode, node: &mut Value) {
         node["metadata"]["labels"][ZONE] = json!(zone);
         node["metadata"]["annotations"][GIVEN_ZONE] = json!(zone);
     } else {
-        forget(node, "/metadata/labels", ZONE);
-        forget(node, "/metadata/annotations", GIVEN_ZONE);
+        remove_key(node, "/metadata/labels", ZONE);
+        remove_key(node, "/metadata/annotations", GIVEN_ZONE);
     }
 }
 
-fn forget(node: &mut Value, map: &str, key: &str) {
+fn remove_key(node: &mut Value, map: &str, key: &str) {
     if let Some(map) = node.pointer_mut(map).and_then(Value::as_object_mut) {
         map.remove(key);
     }
@@ -200,7 +202,7 @@ mod tests {
     use crate::nodes::{Settings, simulated_nodes};
     use crate::testing;
 
-    fn asked(count: usize, zones: &[&str], families: &[Family]) -> Vec<SimulatedNode> {
+    fn requested_nodes(count: usize, zones: &[&str], families: &[Family]) -> Vec<SimulatedNode> {
         let zones = zones.iter().map(|zone| (*zone).to_owned()).collect();
         simulated_nodes(&Settings { count, zones }, families).unwrap()
     }
@@ -217,15 +219,15 @@ mod tests {
     fn zones_follow_the_flags_of_the_latest_start(#[case] later: &[&str], #[case] expected: &[&str]) {
         let local = Local::new(testing::api(), "kubelet");
         let now = Timestamp::UNIX_EPOCH;
-        register(&local, &asked(3, &["a", "b"], &[Family::V4]), now).unwrap();
-        register(&local, &asked(3, later, &[Family::V4]), now).unwrap();
+        register(&local, &requested_nodes(3, &["a", "b"], &[Family::V4]), now).unwrap();
+        register(&local, &requested_nodes(3, later, &[Family::V4]), now).unwrap();
         assert_eq!(zones(&local), expected);
     }
 
     #[test]
     fn a_manually_set_zone_is_kept() {
         let local = Local::new(testing::api(), "kubelet");
-        let simulated_nodes = asked(2, &["a"], &[Family::V4]);
+        let simulated_nodes = requested_nodes(2, &["a"], &[Family::V4]);
         register(&local, &simulated_nodes, Timestamp::UNIX_EPOCH).unwrap();
         local
             .update(NODES, ("", "k8s-node-2"), |node| node["metadata"]["labels"][ZONE] = json!("mine"))
@@ -235,13 +237,13 @@ mod tests {
     }
 
     #[rstest]
-    fn resuming_changes_no_node(
+    fn registering_the_stored_nodes_again_changes_nothing(
         #[values(&[Family::V4][..], &[Family::V6][..], &[Family::V6, Family::V4][..])] families: &[Family],
         #[values(&[][..], &["a"][..])] zones: &[&str],
     ) {
         let api = testing::api();
         let local = Local::new(Arc::clone(&api), "kubelet");
-        register(&local, &asked(2, zones, families), Timestamp::UNIX_EPOCH).unwrap();
+        register(&local, &requested_nodes(2, zones, families), Timestamp::UNIX_EPOCH).unwrap();
         local
             .update(NODES, ("", "k8s-node-2"), |node| node["metadata"]["labels"][ZONE] = json!("mine"))
             .unwrap();
@@ -253,10 +255,10 @@ mod tests {
     #[test]
     fn surplus_nodes_are_deleted_and_new_ip_families_recreate_the_others() {
         let local = Local::new(testing::api(), "kubelet");
-        register(&local, &asked(3, &[], &[Family::V4]), Timestamp::UNIX_EPOCH).unwrap();
+        register(&local, &requested_nodes(3, &[], &[Family::V4]), Timestamp::UNIX_EPOCH).unwrap();
         local.create(NODES, "", &json!({"metadata": {"name": "mine"}})).unwrap();
         let both = [Family::V4, Family::V6];
-        register(&local, &asked(2, &[], &both), Timestamp::UNIX_EPOCH).unwrap();
+        register(&local, &requested_nodes(2, &[], &both), Timestamp::UNIX_EPOCH).unwrap();
         let nodes = local.list(NODES, None);
         let names: Vec<&str> = nodes.iter().map(|node| meta(node, "name")).collect();
         assert_eq!(names, ["k8s-node-1", "k8s-node-2", "mine"]);
@@ -269,7 +271,7 @@ mod tests {
         local
             .create(NODES, "", &json!({"metadata": {"name": "k8s-node-1", "labels": {ZONE: "mine"}}}))
             .unwrap();
-        report(&local, &asked(1, &["a"], &[Family::V6])[0], Timestamp::UNIX_EPOCH).unwrap();
+        report(&local, &requested_nodes(1, &["a"], &[Family::V6])[0], Timestamp::UNIX_EPOCH).unwrap();
         let node = local.get(NODES, "", "k8s-node-1").unwrap();
         assert_eq!(node["spec"]["podCIDRs"], json!(["fd00:10:244:1::/64"]));
         assert_eq!(node["status"]["conditions"][3]["status"], json!("True"));

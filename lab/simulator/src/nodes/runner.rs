@@ -70,9 +70,9 @@ pub async fn run(
     loop {
         let (nodes, mut node_watch) = local.list_and_watch(NODES)?;
         let (pods, mut pod_watch) = local.list_and_watch(PODS)?;
-        simulation.restart();
+        simulation.reset();
         for node in &nodes {
-            simulation.see_node(parse(&node.body), Timestamp::now());
+            simulation.observe_node(parse(&node.body), Timestamp::now());
         }
         // The kubelets must know every address that is in use before they assign a new address, so sync the pods that have addresses first.
         let mut pods: Vec<Value> = pods.iter().map(|pod| parse(&pod.body)).collect();
@@ -87,7 +87,7 @@ pub async fn run(
                 }
             }
             let next_wake = simulation.next_wake();
-            let followed = tokio::select! {
+            let watch_result = tokio::select! {
                 () = &mut stop => return Ok(()),
                 Some(completed) = probe_results.join_next() => {
                     if let Ok((due_probe, found)) = completed {
@@ -101,16 +101,16 @@ pub async fn run(
                 }
                 batch = node_watch.next_batch() => batch.map(|events| {
                     for event in events {
-                        simulation.follow_node(&event);
+                        simulation.handle_node_event(&event);
                     }
                 }),
                 // Handle pending Node events first, so that a pod is scheduled on the nodes' current state.
                 batch = pod_watch.next_batch() => batch.and_then(|events| {
                     for event in node_watch.poll()? {
-                        simulation.follow_node(&event);
+                        simulation.handle_node_event(&event);
                     }
                     for event in events {
-                        simulation.follow(&event);
+                        simulation.handle_pod_event(&event);
                     }
                     Ok(())
                 }),
@@ -120,7 +120,7 @@ pub async fn run(
                 }
             };
             // A watch has fallen too far behind, so relist.
-            if followed.is_err() {
+            if watch_result.is_err() {
                 break;
             }
         }
@@ -156,25 +156,32 @@ struct Simulation {
     /// The unschedulable pods, each with the message of its last Event and the time of its next retry.
     pending: HashMap<Key, (String, Instant)>,
     /// The node to which the last pod was bound.
-    last: Option<usize>,
-    wakes: BinaryHeap<Reverse<(Instant, Key)>>,
+    last_bound_node: Option<usize>,
+    scheduled_syncs: BinaryHeap<Reverse<(Instant, Key)>>,
 }
 
 impl Simulation {
     fn new(local: Local, simulated_nodes: Vec<SimulatedNode>, runs_probes: bool) -> Self {
         let nodes = vec![None; simulated_nodes.len()];
         let kubelets = Kubelets::new(local.clone(), simulated_nodes, runs_probes);
-        Self { local, kubelets, nodes, pending: HashMap::new(), last: None, wakes: BinaryHeap::new() }
+        Self {
+            local,
+            kubelets,
+            nodes,
+            pending: HashMap::new(),
+            last_bound_node: None,
+            scheduled_syncs: BinaryHeap::new(),
+        }
     }
 
-    fn restart(&mut self) {
+    fn reset(&mut self) {
         self.kubelets.clear();
         self.nodes.fill(None);
         self.pending.clear();
-        self.wakes.clear();
+        self.scheduled_syncs.clear();
     }
 
-    fn follow(&mut self, event: &Event) {
+    fn handle_pod_event(&mut self, event: &Event) {
         let key = (Arc::clone(&event.object.namespace), Arc::clone(&event.object.name));
         if event.ty == EventType::Deleted {
             self.forget(&key);
@@ -196,18 +203,18 @@ impl Simulation {
         self.sync_by_key(key, now);
     }
 
-    fn follow_node(&mut self, event: &Event) {
+    fn handle_node_event(&mut self, event: &Event) {
         let now = Timestamp::now();
         if event.ty != EventType::Deleted {
-            self.see_node(parse(&event.object.body), now);
-        } else if let Some(number) = self.kubelets.number(&event.object.name) {
+            self.observe_node(parse(&event.object.body), now);
+        } else if let Some(number) = self.kubelets.node_index(&event.object.name) {
             self.nodes[number] = None;
         }
     }
 
     /// Records a Node. Its readiness may affect its pods, and pending pods may now fit.
-    fn see_node(&mut self, node: Value, now: Timestamp) {
-        let Some(number) = self.kubelets.number(meta(&node, "name")) else { return };
+    fn observe_node(&mut self, node: Value, now: Timestamp) {
+        let Some(number) = self.kubelets.node_index(meta(&node, "name")) else { return };
         if taints::readiness(&node) == Readiness::Unreported {
             // A client recreated the Node without a status, so its kubelet reports one.
             let simulated = &self.kubelets.simulated_nodes[number];
@@ -234,13 +241,13 @@ impl Simulation {
 
     fn next_wake(&self) -> Instant {
         let latest = Instant::now() + LONGEST_WAIT;
-        self.wakes.peek().map_or(latest, |Reverse((at, _))| latest.min(*at))
+        self.scheduled_syncs.peek().map_or(latest, |Reverse((at, _))| latest.min(*at))
     }
 
     fn wake(&mut self, now: Timestamp) {
         let instant = Instant::now();
-        while self.wakes.peek().is_some_and(|Reverse((at, _))| *at <= instant) {
-            let Some(Reverse((_, key))) = self.wakes.pop() else { return };
+        while self.scheduled_syncs.peek().is_some_and(|Reverse((at, _))| *at <= instant) {
+            let Some(Reverse((_, key))) = self.scheduled_syncs.pop() else { return };
             self.sync_by_key(&key, now);
         }
     }
@@ -266,13 +273,13 @@ impl Simulation {
         }
         self.pending.remove(&key);
         let node = pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default();
-        let Some(number) = self.kubelets.number(node) else { return };
+        let Some(number) = self.kubelets.node_index(node) else { return };
         let readiness = self.readiness(number);
         if let Ok(next) = self.kubelets.sync_pod(&key, pod, (number, readiness), now) {
-            self.wakes.extend(next.map(|next| Reverse((next, key))));
+            self.scheduled_syncs.extend(next.map(|next| Reverse((next, key))));
         } else {
             tracing::warn!(pod = %key.1, node, "the node's pod range is full");
-            self.wakes.push(Reverse((Instant::now() + RETRY, key)));
+            self.scheduled_syncs.push(Reverse((Instant::now() + RETRY, key)));
         }
     }
 
@@ -285,17 +292,17 @@ impl Simulation {
                 Some(Candidate { number, node: node.as_ref()?, pods: self.kubelets.load(number) })
             })
             .collect();
-        let number = match scheduler::choose(pod, &candidates, self.last) {
+        let number = match scheduler::choose(pod, &candidates, self.last_bound_node) {
             Ok(number) => number,
-            Err(reason) => return self.wait(pod, key, &reason, now),
+            Err(reason) => return self.report_unschedulable(pod, key, &reason, now),
         };
         let node = self.kubelets.simulated_nodes[number].name.clone();
         match self.local.bind(&key.0, &key.1, &node) {
             Ok(()) => {
-                self.last = Some(number);
+                self.last_bound_node = Some(number);
                 let text = format!("Successfully assigned {}/{} to {node}", key.0, key.1);
-                let about = EventSubject { object: pod, component: "default-scheduler", host: "" };
-                events::emit_event(&self.local, &about, ("Normal", "Scheduled"), &text, None);
+                let subject = EventSubject { object: pod, component: "default-scheduler", host: "" };
+                events::emit_event(&self.local, &subject, ("Normal", "Scheduled"), &text, None);
                 // Count the pod against the node's capacity immediately, without waiting for its watch event.
                 self.sync_by_key(key, now);
             }
@@ -304,25 +311,25 @@ impl Simulation {
     }
 
     /// Reports why a pod is unschedulable, once for each reason, and schedules a retry.
-    fn wait(&mut self, pod: &Value, key: &Key, reason: &Unschedulable, now: Timestamp) {
+    fn report_unschedulable(&mut self, pod: &Value, key: &Key, reason: &Unschedulable, now: Timestamp) {
         let message = &reason.0;
         let previous = self.pending.remove(key);
         let scheduled = previous.as_ref().map(|(_, retry)| *retry).filter(|retry| *retry > Instant::now());
         let next = scheduled.unwrap_or_else(|| {
             let retry = Instant::now() + RETRY;
-            self.wakes.push(Reverse((retry, key.clone())));
+            self.scheduled_syncs.push(Reverse((retry, key.clone())));
             retry
         });
         self.pending.insert(key.clone(), (message.clone(), next));
         if previous.is_some_and(|(reported, _)| reported == *message) {
             return;
         }
-        let about = EventSubject { object: pod, component: "default-scheduler", host: "" };
-        events::emit_event(&self.local, &about, ("Warning", "FailedScheduling"), message, None);
-        let noted = self.local.update_status(PODS, (&key.0, &key.1), |pod| {
+        let subject = EventSubject { object: pod, component: "default-scheduler", host: "" };
+        events::emit_event(&self.local, &subject, ("Warning", "FailedScheduling"), message, None);
+        let marked = self.local.update_status(PODS, (&key.0, &key.1), |pod| {
             mark_unschedulable(pod, message, now);
         });
-        if let Err(error) = noted {
+        if let Err(error) = marked {
             tracing::debug!(pod = %key.1, %error, "failed to mark a pod unschedulable");
         }
     }

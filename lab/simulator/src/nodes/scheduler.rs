@@ -147,11 +147,16 @@ mod tests {
         })
     }
 
-    fn with_numbers<'a>(nodes: &'a [Value], numbers: &[usize]) -> Vec<Candidate<'a>> {
+    fn candidates_with_indexes<'a>(nodes: &'a [Value], numbers: &[usize]) -> Vec<Candidate<'a>> {
         nodes.iter().zip(numbers).map(|(node, number)| Candidate { number: *number, node, pods: 0 }).collect()
     }
 
-    fn round(pod: &Value, candidates: &[Candidate<'_>], mut last: Option<usize>, count: usize) -> Vec<usize> {
+    fn choose_repeatedly(
+        pod: &Value,
+        candidates: &[Candidate<'_>],
+        mut last: Option<usize>,
+        count: usize,
+    ) -> Vec<usize> {
         (0..count)
             .map(|_| {
                 let number = choose(pod, candidates, last).unwrap();
@@ -165,11 +170,15 @@ mod tests {
     fn pods_are_assigned_round_robin_to_existing_nodes() {
         let nodes = [node("n1", "a"), node("n2", "b"), node("n3", "a")];
         let pod = json!({"spec": {}});
-        assert_eq!(round(&pod, &with_numbers(&nodes, &[0, 1, 2]), None, 4), [0, 1, 2, 0]);
+        assert_eq!(
+            choose_repeatedly(&pod, &candidates_with_indexes(&nodes, &[0, 1, 2]), None, 4),
+            [0, 1, 2, 0]
+        );
         // Both remaining nodes get a pod, regardless of which node is missing and which was chosen last.
         for (numbers, last) in [([1, 2], 0), ([1, 2], 2), ([0, 2], 1), ([0, 2], 2), ([0, 1], 2), ([0, 1], 0)]
         {
-            let mut seen = round(&pod, &with_numbers(&nodes[..2], &numbers), Some(last), 2);
+            let mut seen =
+                choose_repeatedly(&pod, &candidates_with_indexes(&nodes[..2], &numbers), Some(last), 2);
             seen.sort_unstable();
             assert_eq!(seen, numbers, "after {last}");
         }
@@ -178,16 +187,17 @@ mod tests {
     #[test]
     fn selectors_cordons_taints_and_capacity_are_respected() {
         let mut nodes = [node("n1", "a"), node("n2", "b"), node("n3", "a")];
-        let picky = json!({"spec": {"nodeSelector": {"zone": "b"}}});
-        assert_eq!(choose(&picky, &with_numbers(&nodes, &[0, 1, 2]), Some(1)), Ok(1));
+        let with_selector = json!({"spec": {"nodeSelector": {"zone": "b"}}});
+        assert_eq!(choose(&with_selector, &candidates_with_indexes(&nodes, &[0, 1, 2]), Some(1)), Ok(1));
         nodes[1]["spec"]["unschedulable"] = json!(true);
-        let rejected = choose(&picky, &with_numbers(&nodes, &[0, 1, 2]), None).unwrap_err();
+        let rejected =
+            choose(&with_selector, &candidates_with_indexes(&nodes, &[0, 1, 2]), None).unwrap_err();
         assert_eq!(
             rejected.0,
             "0/3 nodes are available: 1 node(s) were unschedulable, 2 node(s) didn't match Pod's node affinity/selector."
         );
         nodes[0]["spec"]["taints"] = json!([{"key": "k", "value": "v", "effect": "NoSchedule"}]);
-        let mut candidates = with_numbers(&nodes, &[0, 1, 2]);
+        let mut candidates = candidates_with_indexes(&nodes, &[0, 1, 2]);
         candidates[2].pods = 2;
         assert_eq!(
             choose(&json!({}), &candidates, None).unwrap_err().0,
@@ -212,14 +222,14 @@ mod tests {
         let nodes = [node("n1", "a"), node("n2", "b"), node("n3", "a")];
         let pod = json!({"spec": {"affinity": {"nodeAffinity":
             {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}});
-        let candidates = with_numbers(&nodes, &[0, 1, 2]);
+        let candidates = candidates_with_indexes(&nodes, &[0, 1, 2]);
         let found: Vec<usize> =
             candidates.iter().filter(|of| filter_reason(&pod, of).is_none()).map(|of| of.number).collect();
         assert_eq!(found, fits);
     }
 
     #[test]
-    fn only_unbound_pods_wait() {
+    fn only_unbound_ungated_pods_of_the_default_scheduler_need_scheduling() {
         assert!(needs_scheduling(&json!({"spec": {"schedulerName": "default-scheduler"}})));
         assert!(!needs_scheduling(&json!({"spec": {"nodeName": "n1"}})));
         assert!(!needs_scheduling(&json!({"spec": {"schedulerName": "mine"}})));

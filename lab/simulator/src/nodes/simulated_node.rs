@@ -155,8 +155,9 @@ impl SimulatedNode {
 
     /// Returns the value of the Node's `status.addresses`.
     pub fn shown_addresses(&self) -> Value {
-        let own = self.addresses.iter().map(|address| json!({"type": "InternalIP", "address": address}));
-        own.chain([json!({"type": "Hostname", "address": self.name})]).collect()
+        let internal_ips =
+            self.addresses.iter().map(|address| json!({"type": "InternalIP", "address": address}));
+        internal_ips.chain([json!({"type": "Hostname", "address": self.name})]).collect()
     }
 
     /// The status that a kubelet reports when it registers.
@@ -190,10 +191,10 @@ impl SimulatedNode {
     /// `used`, and also returns the value of `after` for the next call. Returns `None` if the ranges are full.
     pub fn pod_addresses(&self, used: &BTreeSet<IpAddr>, after: u32) -> Option<(Vec<IpAddr>, u32)> {
         let (low, count) = POD_OFFSETS;
-        (0..count).map(|step| (after + step) % count).find_map(|place| {
+        (0..count).map(|step| (after + step) % count).find_map(|position| {
             let addresses: Vec<IpAddr> =
-                self.pod_ranges.iter().map(|range| nth(*range, low + place)).collect();
-            addresses.iter().all(|address| !used.contains(address)).then_some((addresses, place + 1))
+                self.pod_ranges.iter().map(|range| nth(*range, low + position)).collect();
+            addresses.iter().all(|address| !used.contains(address)).then_some((addresses, position + 1))
         })
     }
 }
@@ -215,14 +216,14 @@ mod tests {
     const V4: &str = "10.244.2.0/24";
     const V6: &str = "fd00:10:244:2::/64";
 
-    fn three(families: &[Family]) -> Vec<SimulatedNode> {
+    fn three_nodes(families: &[Family]) -> Vec<SimulatedNode> {
         let zones = vec!["a".to_owned(), "b".to_owned()];
         simulated_nodes(&Settings { count: 3, zones }, families).unwrap()
     }
 
     #[test]
     fn nodes_are_spread_over_zones() {
-        let zones: Vec<_> = three(&[Family::V4, Family::V6])
+        let zones: Vec<_> = three_nodes(&[Family::V4, Family::V6])
             .into_iter()
             .map(|simulated| (simulated.name, simulated.zone.unwrap()))
             .collect();
@@ -240,10 +241,10 @@ mod tests {
     fn addresses_follow_the_order_of_the_ip_families(
         #[case] families: &[Family],
         #[case] ranges: &[&str],
-        #[case] own: &[&str],
+        #[case] internal_ips: &[&str],
         #[case] pods: &[&str],
     ) {
-        let simulated = &three(families)[1];
+        let simulated = &three_nodes(families)[1];
         let node = simulated.object(Timestamp::UNIX_EPOCH);
         assert_eq!(node["spec"]["podCIDR"], json!(ranges[0]));
         assert_eq!(node["spec"]["podCIDRs"], json!(ranges));
@@ -253,7 +254,7 @@ mod tests {
             .filter(|address| address["type"] == "InternalIP")
             .map(|address| address["address"].as_str().unwrap())
             .collect();
-        assert_eq!(internal, own);
+        assert_eq!(internal, internal_ips);
         let (addresses, next) = simulated.pod_addresses(&BTreeSet::new(), 7).unwrap();
         assert_eq!(addresses.iter().map(ToString::to_string).collect::<Vec<_>>(), pods);
         assert_eq!(next, 8);
@@ -263,7 +264,7 @@ mod tests {
     #[case(&[Family::V4, Family::V6])]
     #[case(&[Family::V6])]
     fn addresses_come_from_the_nodes_own_ranges_and_run_out(#[case] families: &[Family]) {
-        let simulated = &three(families)[1];
+        let simulated = &three_nodes(families)[1];
         let mut used = BTreeSet::new();
         for _ in 0..253 {
             let (addresses, _) = simulated.pod_addresses(&used, 7).unwrap();

@@ -80,22 +80,23 @@ pub(super) fn corrected(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
     if node.pointer("/spec/unschedulable").and_then(Value::as_bool) == Some(true) {
         wanted.push((UNSCHEDULABLE, NO_SCHEDULE));
     }
-    let own = |taint: &Value| {
+    let is_managed = |taint: &Value| {
         taint["key"] == UNSCHEDULABLE || CONDITIONS.iter().any(|(_, _, key)| taint["key"] == *key)
     };
-    let is = |taint: &Value, (key, effect): (&str, &str)| taint["key"] == key && taint["effect"] == effect;
+    let has_key_and_effect =
+        |taint: &Value, (key, effect): (&str, &str)| taint["key"] == key && taint["effect"] == effect;
     // A node without a `Ready` condition keeps the not-ready and unreachable taints with which it was created.
     let unreported = readiness(node) == Readiness::Unreported;
     let mut taints: Vec<Value> = of(node)
         .iter()
         .filter(|taint| {
             let kept = unreported && (taint["key"] == NOT_READY || taint["key"] == UNREACHABLE);
-            kept || !own(taint) || wanted.iter().any(|wanted| is(taint, *wanted))
+            kept || !is_managed(taint) || wanted.iter().any(|wanted| has_key_and_effect(taint, *wanted))
         })
         .cloned()
         .collect();
     for (key, effect) in wanted {
-        if !taints.iter().any(|taint| is(taint, (key, effect))) {
+        if !taints.iter().any(|taint| has_key_and_effect(taint, (key, effect))) {
             let mut taint = json!({"key": key, "effect": effect});
             if effect == NO_EXECUTE {
                 taint["timeAdded"] = json!(now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
@@ -118,10 +119,12 @@ enum Tolerance {
 /// Returns how long the pod tolerates the taint, or `None` if it does not tolerate it.
 fn tolerated(pod: &Value, taint: &Value) -> Option<Tolerance> {
     let tolerations = pod.pointer("/spec/tolerations").and_then(Value::as_array);
-    let fitting = tolerations.into_iter().flatten().filter(|toleration| tolerates(toleration, taint));
-    let stay = |toleration: &Value| toleration.get("tolerationSeconds").and_then(Value::as_i64);
+    let matching = tolerations.into_iter().flatten().filter(|toleration| tolerates(toleration, taint));
+    let toleration_seconds = |toleration: &Value| toleration.get("tolerationSeconds").and_then(Value::as_i64);
     // If several tolerations match, the shortest applies.
-    fitting.map(|toleration| stay(toleration).map_or(Tolerance::Forever, Tolerance::Seconds)).min()
+    matching
+        .map(|toleration| toleration_seconds(toleration).map_or(Tolerance::Forever, Tolerance::Seconds))
+        .min()
 }
 
 fn tolerates(toleration: &Value, taint: &Value) -> bool {
@@ -139,20 +142,20 @@ fn tolerates(toleration: &Value, taint: &Value) -> bool {
 
 /// Returns the first taint that keeps the pod off the node. It includes taints that the node should have but does not have yet.
 pub(crate) fn untolerated_taint(node: &Value, pod: &Value) -> Option<Value> {
-    let keeps_off = |taint: &Value| taint["effect"] == NO_SCHEDULE || taint["effect"] == NO_EXECUTE;
-    let repelling = |taint: &&Value| keeps_off(taint) && tolerated(pod, taint).is_none();
+    let blocks_scheduling = |taint: &Value| taint["effect"] == NO_SCHEDULE || taint["effect"] == NO_EXECUTE;
+    let is_untolerated = |taint: &&Value| blocks_scheduling(taint) && tolerated(pod, taint).is_none();
     match corrected(node, Timestamp::UNIX_EPOCH) {
-        Some(taints) => taints.iter().find(repelling).cloned(),
-        None => of(node).iter().find(repelling).cloned(),
+        Some(taints) => taints.iter().find(is_untolerated).cloned(),
+        None => of(node).iter().find(is_untolerated).cloned(),
     }
 }
 
 /// Returns when the node's taints evict the pod. A taint without `timeAdded` is assumed to have been added at `seen`.
 pub(super) fn evicted_at(node: &Value, pod: &Value, seen: Timestamp) -> Option<Timestamp> {
-    let drives_out = |taint: &&Value| taint["effect"] == NO_EXECUTE;
+    let is_no_execute = |taint: &&Value| taint["effect"] == NO_EXECUTE;
     of(node)
         .iter()
-        .filter(drives_out)
+        .filter(is_no_execute)
         .filter_map(|taint| {
             let added = taint["timeAdded"].as_str().and_then(|time| time.parse().ok()).unwrap_or(seen);
             match tolerated(pod, taint) {
@@ -177,7 +180,7 @@ mod tests {
         json!({"spec": {"taints": taints}, "status": {"conditions": [{"type": "Ready", "status": ready}]}})
     }
 
-    fn shown(taints: &[Value]) -> Vec<String> {
+    fn keys_and_effects(taints: &[Value]) -> Vec<String> {
         taints
             .iter()
             .map(|taint| format!("{}:{}", taint["key"].as_str().unwrap(), taint["effect"].as_str().unwrap()))
@@ -194,12 +197,12 @@ mod tests {
     fn taints_follow_the_conditions(
         #[case] ready: &str,
         #[case] taints: Value,
-        #[case] corrected_to: Option<Vec<&str>>,
+        #[case] expected: Option<Vec<&str>>,
     ) {
         let taints = corrected(&node(ready, &taints), Timestamp::UNIX_EPOCH);
         assert_eq!(
-            taints.as_deref().map(shown),
-            corrected_to.map(|all| all.iter().map(|t| (*t).to_owned()).collect())
+            taints.as_deref().map(keys_and_effects),
+            expected.map(|all| all.iter().map(|t| (*t).to_owned()).collect())
         );
     }
 
@@ -208,11 +211,11 @@ mod tests {
         let mut cordoned = node("True", &json!([]));
         cordoned["spec"]["unschedulable"] = json!(true);
         let taints = corrected(&cordoned, Timestamp::UNIX_EPOCH).unwrap();
-        assert_eq!(shown(&taints), ["node.kubernetes.io/unschedulable:NoSchedule"]);
+        assert_eq!(keys_and_effects(&taints), ["node.kubernetes.io/unschedulable:NoSchedule"]);
         cordoned["spec"] = json!({"unschedulable": false, "taints": taints});
         assert_eq!(corrected(&cordoned, Timestamp::UNIX_EPOCH), Some(Vec::new()));
-        let silent = json!({"spec": {"taints": [{"key": NOT_READY, "effect": NO_SCHEDULE}]}});
-        assert_eq!(corrected(&silent, Timestamp::UNIX_EPOCH), None);
+        let without_conditions = json!({"spec": {"taints": [{"key": NOT_READY, "effect": NO_SCHEDULE}]}});
+        assert_eq!(corrected(&without_conditions, Timestamp::UNIX_EPOCH), None);
     }
 
     #[rstest]

@@ -34,9 +34,9 @@ impl TestCluster {
         let kubelets = Local::new(Arc::clone(&api), "kubelet");
         let (simulated_nodes, token) = (simulated_nodes(&settings, families).unwrap(), stop.clone());
         tokio::spawn(async move { run(&kubelets, simulated_nodes, None, token.cancelled()).await.unwrap() });
-        let (keeper, token) = (Local::new(Arc::clone(&api), "keeper"), stop.clone());
+        let (loss_client, token) = (Local::new(Arc::clone(&api), "keeper"), stop.clone());
         let times = Times { quarantine: SignedDuration::ZERO };
-        tokio::spawn(async move { watch_over(&keeper, times, token.cancelled()).await.unwrap() });
+        tokio::spawn(async move { watch_over(&loss_client, times, token.cancelled()).await.unwrap() });
         let controllers = Local::new(Arc::clone(&api), "workloads");
         let token = stop.clone();
         tokio::spawn(async move { workloads::run(&controllers, token.cancelled()).await.unwrap() });
@@ -78,7 +78,7 @@ fn deployment(replicas: i64, annotations: &Value) -> Value {
     })
 }
 
-fn quick() -> Value {
+fn no_delay_annotations() -> Value {
     json!({
         "lab.service-controller-manager.io/start-after": "0s", "lab.service-controller-manager.io/ends-after": "0s",
     })
@@ -92,7 +92,7 @@ fn ready(pod: &Value) -> bool {
 #[tokio::test]
 async fn a_deployment_runs_scales_and_is_replaced() {
     let cluster = TestCluster::start(3);
-    cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &quick())).unwrap();
+    cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &no_delay_annotations())).unwrap();
     let pods = cluster
         .until(PODS, "three ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 3)
         .await;
@@ -124,7 +124,7 @@ async fn a_deployment_runs_scales_and_is_replaced() {
 #[tokio::test]
 async fn a_failing_readiness_probe_stops_the_rollout() {
     let cluster = TestCluster::start(2);
-    cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &quick())).unwrap();
+    cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &no_delay_annotations())).unwrap();
     cluster.until(PODS, "three ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 3).await;
     cluster
         .user
@@ -145,14 +145,14 @@ async fn a_failing_readiness_probe_stops_the_rollout() {
 }
 
 #[tokio::test]
-async fn a_pod_that_waited_for_a_restart_gets_an_unused_address() {
+async fn a_pod_created_while_the_kubelet_was_stopped_gets_an_unused_address() {
     let cluster = TestCluster { user: Local::new(testing::api(), "user"), stop: CancellationToken::new() };
     let settings = Settings { count: 1, zones: Vec::new() };
     let have_addresses = |pods: &[Value]| pods.iter().all(|pod| pod["status"]["podIP"].is_string());
     // Pod `a` is created second but listed first, so the restarted kubelet sees it before pod `b`, which already has an address.
     for name in ["b", "a"] {
         let pod = json!({
-            "metadata": {"name": name, "annotations": quick()},
+            "metadata": {"name": name, "annotations": no_delay_annotations()},
             "spec": {"containers": [{"name": "c", "image": "i:1"}]},
         });
         cluster.user.create(PODS, "default", &pod).unwrap();
@@ -175,7 +175,7 @@ async fn a_cordoned_node_gets_no_pods() {
         .update(NODES, ("", "k8s-node-1"), |node| node["spec"]["unschedulable"] = json!(true))
         .unwrap();
     for name in ["a", "b"] {
-        let pod = json!({"metadata": {"name": name, "annotations": quick()}, "spec": {"containers": [{"name": "c", "image": "i:1"}]}});
+        let pod = json!({"metadata": {"name": name, "annotations": no_delay_annotations()}, "spec": {"containers": [{"name": "c", "image": "i:1"}]}});
         cluster.user.create(PODS, "default", &pod).unwrap();
     }
     let pods =
@@ -183,9 +183,9 @@ async fn a_cordoned_node_gets_no_pods() {
     assert!(pods.iter().all(|pod| pod["spec"]["nodeName"] == "k8s-node-2"));
 }
 
-fn named(name: &str, labels: &Value, spec: &Value) -> Value {
+fn named_pod(name: &str, labels: &Value, spec: &Value) -> Value {
     let mut pod = json!({
-        "metadata": {"name": name, "annotations": quick(), "labels": labels},
+        "metadata": {"name": name, "annotations": no_delay_annotations(), "labels": labels},
         "spec": {"containers": [{"name": "c", "image": "i:1"}]},
     });
     for (field, value) in spec.as_object().unwrap() {
@@ -194,7 +194,7 @@ fn named(name: &str, labels: &Value, spec: &Value) -> Value {
     pod
 }
 
-fn on(node: &str) -> impl Fn(&&Value) -> bool {
+fn is_on_node(node: &str) -> impl Fn(&&Value) -> bool {
     move |pod| pod["spec"]["nodeName"] == node
 }
 
@@ -205,13 +205,13 @@ async fn pods_are_spread_over_the_remaining_nodes_after_a_node_is_deleted() {
         cluster.until(NODES, "three nodes", |nodes| nodes.len() == 3).await;
         cluster.user.delete(NODES, ("", gone), None, None).unwrap();
         cluster.until(NODES, "two nodes", |nodes| nodes.len() == 2).await;
-        cluster.user.create(DEPLOYMENTS, "default", &deployment(6, &quick())).unwrap();
+        cluster.user.create(DEPLOYMENTS, "default", &deployment(6, &no_delay_annotations())).unwrap();
         let pods = cluster
             .until(PODS, "six ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 6)
             .await;
         let mut counts: Vec<usize> = ["k8s-node-1", "k8s-node-2", "k8s-node-3"]
             .iter()
-            .map(|node| pods.iter().filter(on(node)).count())
+            .map(|node| pods.iter().filter(is_on_node(node)).count())
             .collect();
         counts.sort_unstable();
         assert_eq!(counts, [0, 3, 3], "without {gone}");
@@ -221,22 +221,22 @@ async fn pods_are_spread_over_the_remaining_nodes_after_a_node_is_deleted() {
 #[tokio::test]
 async fn the_pods_of_a_deleted_node_are_removed_and_replaced() {
     let cluster = TestCluster::start(3);
-    cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &quick())).unwrap();
+    cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &no_delay_annotations())).unwrap();
     let all_ready = |pods: &[Value]| pods.len() == 3 && pods.iter().all(ready);
     cluster.until(PODS, "three ready pods", all_ready).await;
     cluster.user.delete(NODES, ("", "k8s-node-1"), None, None).unwrap();
     cluster
         .until(PODS, "a replacement elsewhere", |pods| {
-            all_ready(pods) && !pods.iter().any(|pod| on("k8s-node-1")(&pod))
+            all_ready(pods) && !pods.iter().any(|pod| is_on_node("k8s-node-1")(&pod))
         })
         .await;
     // When a client recreates the Node, its kubelet reports a status and it accepts pods again.
     cluster.user.create(NODES, "", &json!({"metadata": {"name": "k8s-node-1"}})).unwrap();
     let pinned = json!({"nodeSelector": {"kubernetes.io/hostname": "k8s-node-1"}});
-    cluster.user.create(PODS, "default", &named("back", &json!({}), &pinned)).unwrap();
+    cluster.user.create(PODS, "default", &named_pod("back", &json!({}), &pinned)).unwrap();
     cluster
         .until(PODS, "a pod on the node that is back", |pods| {
-            pods.iter().any(|pod| on("k8s-node-1")(&pod) && ready(pod))
+            pods.iter().any(|pod| is_on_node("k8s-node-1")(&pod) && ready(pod))
         })
         .await;
 }
@@ -255,10 +255,10 @@ fn set_ready_condition(cluster: &TestCluster, node: &str, status: &str) {
 #[tokio::test]
 async fn the_pods_of_an_unreachable_node_become_unready() {
     let cluster = TestCluster::start(2);
-    cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &quick())).unwrap();
+    cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &no_delay_annotations())).unwrap();
     cluster.until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 2).await;
     set_ready_condition(&cluster, "k8s-node-1", "Unknown");
-    let is_lost = |pod: &Value| on("k8s-node-1")(&pod) && !ready(pod);
+    let is_lost = |pod: &Value| is_on_node("k8s-node-1")(&pod) && !ready(pod);
     let pods = cluster.until(PODS, "an unready pod", |pods| pods.iter().any(is_lost)).await;
     assert_eq!(pods.iter().filter(|pod| ready(pod)).count(), 1);
     let taints = |node: &Value| node.pointer("/spec/taints").and_then(Value::as_array).map_or(0, Vec::len);
@@ -275,14 +275,15 @@ async fn the_pods_of_an_unreachable_node_become_unready() {
             node["spec"]["taints"].as_array_mut().unwrap().push(taint);
         })
         .unwrap();
-    let of_it = |pods: &[Value]| pods.iter().find(|pod| meta(pod, "uid") == meta(first, "uid")).cloned();
+    let find_lost_pod =
+        |pods: &[Value]| pods.iter().find(|pod| meta(pod, "uid") == meta(first, "uid")).cloned();
     cluster
         .until(PODS, "an eviction", |pods| {
-            of_it(pods).is_some_and(|pod| !meta(&pod, "deletionTimestamp").is_empty())
+            find_lost_pod(pods).is_some_and(|pod| !meta(&pod, "deletionTimestamp").is_empty())
         })
         .await;
     set_ready_condition(&cluster, "k8s-node-1", "True");
-    cluster.until(PODS, "the end of the evicted pod", |pods| of_it(pods).is_none()).await;
+    cluster.until(PODS, "the end of the evicted pod", |pods| find_lost_pod(pods).is_none()).await;
 }
 
 #[tokio::test]
@@ -294,7 +295,7 @@ async fn an_unschedulable_pod_gets_an_event_and_is_bound_when_there_is_room() {
         .update_status(NODES, ("", "k8s-node-1"), |node| node["status"]["allocatable"]["pods"] = json!("1"))
         .unwrap();
     for name in ["a", "b"] {
-        cluster.user.create(PODS, "default", &named(name, &json!({}), &json!({}))).unwrap();
+        cluster.user.create(PODS, "default", &named_pod(name, &json!({}), &json!({}))).unwrap();
     }
     let events = cluster
         .until(EVENTS, "FailedScheduling", |events| events.iter().any(|e| e["reason"] == "FailedScheduling"))
@@ -318,7 +319,7 @@ async fn an_unschedulable_pod_gets_an_event_and_is_bound_when_there_is_room() {
 async fn readiness_follows_a_readiness_gate() {
     let cluster = TestCluster::start(1);
     let gated = json!({"readinessGates": [{"conditionType": "example.com/attached"}]});
-    cluster.user.create(PODS, "default", &named("gated", &json!({}), &gated)).unwrap();
+    cluster.user.create(PODS, "default", &named_pod("gated", &json!({}), &gated)).unwrap();
     let reason = |pod: &Value| {
         let conditions = pod.pointer("/status/conditions").and_then(Value::as_array);
         let ready = conditions.into_iter().flatten().find(|condition| condition["type"] == "Ready");
@@ -350,7 +351,7 @@ async fn readiness_follows_a_readiness_gate() {
 #[tokio::test]
 async fn a_relabelled_pod_is_released_and_replaced_but_not_deleted() {
     let cluster = TestCluster::start(2);
-    cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &quick())).unwrap();
+    cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &no_delay_annotations())).unwrap();
     let pods =
         cluster.until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 2).await;
     let name = meta(&pods[0], "name").to_owned();
@@ -360,14 +361,14 @@ async fn a_relabelled_pod_is_released_and_replaced_but_not_deleted() {
             .update(PODS, ("default", &name), |pod| pod["metadata"]["labels"]["app"] = json!(app))
             .unwrap();
     };
-    let own = |pod: &Value| pod.pointer("/metadata/ownerReferences").is_some();
+    let has_owner = |pod: &Value| pod.pointer("/metadata/ownerReferences").is_some();
     relabel("debug");
     let pods = cluster
         .until(PODS, "a replacement", |pods| {
-            pods.len() == 3 && pods.iter().all(ready) && pods.iter().filter(|pod| own(pod)).count() == 2
+            pods.len() == 3 && pods.iter().all(ready) && pods.iter().filter(|pod| has_owner(pod)).count() == 2
         })
         .await;
-    assert!(pods.iter().any(|pod| meta(pod, "name") == name && !own(pod)));
+    assert!(pods.iter().any(|pod| meta(pod, "name") == name && !has_owner(pod)));
     cluster.user.update(DEPLOYMENTS, ("default", "hello"), |d| d["spec"]["replicas"] = json!(0)).unwrap();
     cluster
         .until(PODS, "only the one that was let go", |pods| pods.len() == 1 && meta(&pods[0], "name") == name)
@@ -379,7 +380,7 @@ async fn a_relabelled_pod_is_released_and_replaced_but_not_deleted() {
 
 #[tokio::test]
 async fn pod_addresses_follow_the_order_of_the_ip_families() {
-    for (families, own, shown) in [
+    for (families, pod_ips, node_ips) in [
         (&[Family::V6][..], &["fd00:10:244:1::2"][..], &["fd00:192:168:10::20"][..]),
         (
             &[Family::V6, Family::V4],
@@ -393,19 +394,19 @@ async fn pod_addresses_follow_the_order_of_the_ip_families() {
         ),
     ] {
         let cluster = TestCluster::of_families(1, families);
-        cluster.user.create(PODS, "default", &named("own", &json!({}), &json!({}))).unwrap();
+        cluster.user.create(PODS, "default", &named_pod("own", &json!({}), &json!({}))).unwrap();
         cluster.until(PODS, "a ready pod", |pods| pods.iter().all(ready)).await;
         cluster
             .user
-            .create(PODS, "default", &named("host", &json!({}), &json!({"hostNetwork": true})))
+            .create(PODS, "default", &named_pod("host", &json!({}), &json!({"hostNetwork": true})))
             .unwrap();
         cluster.until(PODS, "both ready", |pods| pods.len() == 2 && pods.iter().all(ready)).await;
-        for (name, expected) in [("own", own), ("host", shown)] {
+        for (name, expected) in [("own", pod_ips), ("host", node_ips)] {
             let pod = cluster.user.get(PODS, "default", name).unwrap();
             let listed: Vec<Value> = expected.iter().map(|ip| json!({"ip": ip})).collect();
             assert_eq!(pod["status"]["podIP"], json!(expected[0]), "{families:?}");
             assert_eq!(pod["status"]["podIPs"], json!(listed), "{families:?}");
-            assert_eq!(pod["status"]["hostIP"], json!(shown[0]), "{families:?}");
+            assert_eq!(pod["status"]["hostIP"], json!(node_ips[0]), "{families:?}");
         }
     }
 }
@@ -413,7 +414,7 @@ async fn pod_addresses_follow_the_order_of_the_ip_families() {
 #[tokio::test]
 async fn a_pod_has_the_zone_of_its_node() {
     let cluster = TestCluster::start(2);
-    cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &quick())).unwrap();
+    cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &no_delay_annotations())).unwrap();
     let zone = |pod: &Value| pod["metadata"]["labels"]["topology.kubernetes.io/zone"].clone();
     let pods =
         cluster.until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 2).await;
@@ -421,10 +422,16 @@ async fn a_pod_has_the_zone_of_its_node() {
         let expected = if pod["spec"]["nodeName"] == "k8s-node-1" { "a" } else { "b" };
         assert_eq!(zone(&pod), json!(expected));
     }
-    let made_there =
-        cluster.user.create(PODS, "default", &named("there", &json!({}), &json!({"nodeName": "k8s-node-2"})));
-    assert_eq!(zone(&made_there.unwrap()), json!("b"));
-    let made_nowhere =
-        cluster.user.create(PODS, "default", &named("nowhere", &json!({}), &json!({"nodeName": "other"})));
-    assert_eq!(zone(&made_nowhere.unwrap()), Value::Null);
+    let on_known_node = cluster.user.create(
+        PODS,
+        "default",
+        &named_pod("there", &json!({}), &json!({"nodeName": "k8s-node-2"})),
+    );
+    assert_eq!(zone(&on_known_node.unwrap()), json!("b"));
+    let on_unknown_node = cluster.user.create(
+        PODS,
+        "default",
+        &named_pod("nowhere", &json!({}), &json!({"nodeName": "other"})),
+    );
+    assert_eq!(zone(&on_unknown_node.unwrap()), Value::Null);
 }

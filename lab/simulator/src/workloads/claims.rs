@@ -28,15 +28,15 @@ pub(super) enum Claim {
 
 /// Decides what `owner` does with `object`. The owner must have a `spec.selector`.
 pub(super) fn claim(owner: &Value, object: &Value) -> Claim {
-    let chosen = selector_matches(selector(owner), object);
+    let is_selected = selector_matches(selector(owner), object);
     let deleted = |object: &Value| !meta(object, "deletionTimestamp").is_empty();
     match controller(object) {
         Some(uid) if uid != meta(owner, "uid") => Claim::Ignore,
-        Some(_) if chosen => Claim::Keep,
+        Some(_) if is_selected => Claim::Keep,
         // The garbage collector needs the owner reference to delete the object along with its owner.
         Some(_) if deleted(owner) => Claim::Ignore,
         Some(_) => Claim::Release,
-        None if chosen && !deleted(owner) && !deleted(object) => Claim::Adopt,
+        None if is_selected && !deleted(owner) && !deleted(object) => Claim::Adopt,
         None => Claim::Ignore,
     }
 }
@@ -91,19 +91,22 @@ pub(super) struct Orphans {
 
 impl Orphans {
     /// Records an object's current state, or its deletion if `object` is `None`. Returns the owners that might adopt the object.
-    pub(super) fn see(&mut self, key: &Key, object: Option<&Value>) -> Vec<Key> {
+    pub(super) fn observe(&mut self, key: &Key, object: Option<&Value>) -> Vec<Key> {
         let Some(object) = object.filter(|object| controller(object).is_none()) else {
             self.objects.remove(key);
             return Vec::new();
         };
         let labels = object.pointer("/metadata/labels").cloned().unwrap_or_default();
         self.objects.insert(key.clone(), labels);
-        let near = within(&self.owners, &key.0);
-        near.filter(|(_, selector)| selector_matches(selector, object)).map(|(key, _)| key.clone()).collect()
+        let in_namespace = entries_in_namespace(&self.owners, &key.0);
+        in_namespace
+            .filter(|(_, selector)| selector_matches(selector, object))
+            .map(|(key, _)| key.clone())
+            .collect()
     }
 
     /// Records an owner's current state, or its deletion if `owner` is `None`.
-    pub(super) fn see_owner(&mut self, key: &Key, owner: Option<&Value>) {
+    pub(super) fn observe_owner(&mut self, key: &Key, owner: Option<&Value>) {
         match owner {
             Some(owner) => self.owners.insert(key.clone(), selector(owner).clone()),
             None => self.owners.remove(key),
@@ -115,13 +118,13 @@ impl Orphans {
         let wanted = |labels: &Value| {
             selector_matches(selector(owner), &serde_json::json!({"metadata": {"labels": labels}}))
         };
-        let near = within(&self.objects, meta(owner, "namespace"));
-        near.filter(|(_, labels)| wanted(labels)).map(|(key, _)| key.1.clone()).collect()
+        let in_namespace = entries_in_namespace(&self.objects, meta(owner, "namespace"));
+        in_namespace.filter(|(_, labels)| wanted(labels)).map(|(key, _)| key.1.clone()).collect()
     }
 }
 
 /// The entries of one namespace.
-fn within<'a>(
+fn entries_in_namespace<'a>(
     map: &'a BTreeMap<Key, Value>,
     namespace: &'a str,
 ) -> impl Iterator<Item = (&'a Key, &'a Value)> {
@@ -183,14 +186,14 @@ mod tests {
     #[test]
     fn orphans_and_owners_are_matched_in_both_directions() {
         let key = |namespace: &str, name: &str| (namespace.to_owned(), name.to_owned());
-        let mut loose = Orphans::default();
-        loose.see_owner(&key("default", "web"), Some(&set(false)));
-        loose.see_owner(&key("other", "web"), Some(&set(false)));
-        assert_eq!(loose.see(&key("default", "p"), Some(&pod("web", None))), [key("default", "web")]);
-        assert_eq!(loose.see(&key("default", "q"), Some(&pod("debug", None))), []);
-        assert_eq!(loose.see(&key("default", "r"), Some(&pod("web", Some("rs")))), []);
-        assert_eq!(loose.adoptable_by(&set(false)), ["p"]);
-        loose.see(&key("default", "p"), None);
-        assert!(loose.adoptable_by(&set(false)).is_empty());
+        let mut orphans = Orphans::default();
+        orphans.observe_owner(&key("default", "web"), Some(&set(false)));
+        orphans.observe_owner(&key("other", "web"), Some(&set(false)));
+        assert_eq!(orphans.observe(&key("default", "p"), Some(&pod("web", None))), [key("default", "web")]);
+        assert_eq!(orphans.observe(&key("default", "q"), Some(&pod("debug", None))), []);
+        assert_eq!(orphans.observe(&key("default", "r"), Some(&pod("web", Some("rs")))), []);
+        assert_eq!(orphans.adoptable_by(&set(false)), ["p"]);
+        orphans.observe(&key("default", "p"), None);
+        assert!(orphans.adoptable_by(&set(false)).is_empty());
     }
 }

@@ -18,16 +18,16 @@ pub struct Plan {
     pub status: Value,
 }
 
-/// Compares a ReplicaSet with the pods that it owns. `near` has the pods of its Deployment's other ReplicaSets, which count toward how
-/// crowded a node is.
-pub fn plan(set: &Value, pods: &[Value], near: &[Value]) -> Plan {
-    let alive: Vec<&Value> = pods.iter().filter(|pod| is_active(pod)).collect();
+/// Compares a ReplicaSet with the pods that it owns. `sibling_pods` has the pods of its Deployment's other ReplicaSets, which count
+/// toward how crowded a node is.
+pub fn plan(set: &Value, pods: &[Value], sibling_pods: &[Value]) -> Plan {
+    let active_pods: Vec<&Value> = pods.iter().filter(|pod| is_active(pod)).collect();
     let deleting = !meta(set, "deletionTimestamp").is_empty();
     let wanted = wanted(set);
-    let create = if deleting { 0 } else { wanted.saturating_sub(alive.len()) };
-    let excess = if deleting { 0 } else { alive.len().saturating_sub(wanted) };
-    let delete = if excess == 0 { Vec::new() } else { pods_to_delete(&alive, near, excess) };
-    Plan { create, delete, status: status(set, &alive) }
+    let create = if deleting { 0 } else { wanted.saturating_sub(active_pods.len()) };
+    let excess = if deleting { 0 } else { active_pods.len().saturating_sub(wanted) };
+    let delete = if excess == 0 { Vec::new() } else { pods_to_delete(&active_pods, sibling_pods, excess) };
+    Plan { create, delete, status: status(set, &active_pods) }
 }
 
 /// Returns whether the ReplicaSet has more active pods than desired.
@@ -41,23 +41,24 @@ fn wanted(set: &Value) -> usize {
 
 /// Returns the names of the `count` pods to delete first. As in upstream's ReplicaSet controller, the criteria are, in order: unbound, not
 /// running, not ready, lower deletion cost, on a more crowded node, ready more recently, more restarts, and newer.
-fn pods_to_delete(alive: &[&Value], near: &[Value], count: usize) -> Vec<String> {
-    let mut crowd: HashMap<&str, usize> = HashMap::new();
-    for pod in alive.iter().copied().chain(near.iter().filter(|pod| is_active(pod))) {
-        *crowd.entry(node(pod)).or_default() += 1;
+fn pods_to_delete(active_pods: &[&Value], sibling_pods: &[Value], count: usize) -> Vec<String> {
+    let mut pods_per_node: HashMap<&str, usize> = HashMap::new();
+    for pod in active_pods.iter().copied().chain(sibling_pods.iter().filter(|pod| is_active(pod))) {
+        *pods_per_node.entry(node(pod)).or_default() += 1;
     }
     let phase = |pod: &Value| match pod.pointer("/status/phase").and_then(Value::as_str) {
         Some("Running") => 2,
         Some("Unknown") => 1,
         _ => 0,
     };
-    let mut sorted: Vec<&Value> = alive.to_vec();
+    let mut sorted: Vec<&Value> = active_pods.to_vec();
     sorted.sort_by_cached_key(|pod| {
-        let use_now = (!node(pod).is_empty(), phase(pod), is_ready(pod), deletion_cost(pod));
-        let crowded = Reverse(crowd.get(node(pod)).copied().unwrap_or_default());
-        let young = Reverse((ready_since(pod).to_owned(), restarts(pod)));
-        let born = Reverse((meta(pod, "creationTimestamp").to_owned(), meta(pod, "name").to_owned()));
-        (use_now, crowded, young, born)
+        let usefulness = (!node(pod).is_empty(), phase(pod), is_ready(pod), deletion_cost(pod));
+        let crowded = Reverse(pods_per_node.get(node(pod)).copied().unwrap_or_default());
+        let readiness_order = Reverse((ready_since(pod).to_owned(), restarts(pod)));
+        let creation_order =
+            Reverse((meta(pod, "creationTimestamp").to_owned(), meta(pod, "name").to_owned()));
+        (usefulness, crowded, readiness_order, creation_order)
     });
     sorted.iter().take(count).map(|pod| meta(pod, "name").to_owned()).collect()
 }
@@ -75,8 +76,8 @@ pub(super) fn restarts(pod: &Value) -> i64 {
     statuses.into_iter().flatten().map(|status| number(status, "/restartCount")).max().unwrap_or_default()
 }
 
-fn status(set: &Value, alive: &[&Value]) -> Value {
-    let ready = alive.iter().filter(|pod| is_ready(pod)).count();
+fn status(set: &Value, active_pods: &[&Value]) -> Value {
+    let ready = active_pods.iter().filter(|pod| is_ready(pod)).count();
     let template = set.pointer("/spec/template/metadata/labels").and_then(Value::as_object);
     let labelled = |pod: &&&Value| {
         let labels = pod.pointer("/metadata/labels");
@@ -85,9 +86,10 @@ fn status(set: &Value, alive: &[&Value]) -> Value {
             .flatten()
             .all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
     };
-    let mut out = json!({"replicas": alive.len(), "observedGeneration": set.pointer("/metadata/generation")});
+    let mut out =
+        json!({"replicas": active_pods.len(), "observedGeneration": set.pointer("/metadata/generation")});
     for (field, count) in [
-        ("fullyLabeledReplicas", alive.iter().filter(labelled).count()),
+        ("fullyLabeledReplicas", active_pods.iter().filter(labelled).count()),
         ("readyReplicas", ready),
         ("availableReplicas", ready),
     ] {
@@ -230,9 +232,10 @@ mod tests {
             pending,
         ];
         // Most other pods of the Deployment are on n3.
-        let near = [1, 2, 3, 4, 5, 6].map(|at| ready_at("near", if at == 4 { "n1" } else { "n3" }, at));
+        let sibling_pods =
+            [1, 2, 3, 4, 5, 6].map(|at| ready_at("near", if at == 4 { "n1" } else { "n3" }, at));
         assert_eq!(
-            plan(&set(0), &pods, &near).delete,
+            plan(&set(0), &pods, &sibling_pods).delete,
             ["pending", "cheap", "crowded", "new", "restarted", "calm", "old"]
         );
     }

@@ -45,15 +45,16 @@ pub fn plan(deployment: &Value, sets: &[Value], now: &str) -> Plan {
     }
     let latest = old.iter().map(|set| revision(set)).max().unwrap_or_default();
     let wanted = current.map_or(latest + 1, |set| revision(set).max(latest + 1));
-    let noted = current.is_some_and(|set| revision(set) == wanted) && revision(deployment) == wanted;
-    if !noted && (!paused || current.is_some()) {
+    let revision_recorded =
+        current.is_some_and(|set| revision(set) == wanted) && revision(deployment) == wanted;
+    if !revision_recorded && (!paused || current.is_some()) {
         out.revision = Some((wanted, current.map(|set| meta(set, "name").to_owned())));
     }
     let sizes = Sizes::of(deployment, &old);
     match current {
         None if paused => {}
-        None => out.create = Some(replica_set(deployment, &hash, wanted, sizes.first())),
-        Some(current) if !paused => out.resize = sizes.steps(current, &old),
+        None => out.create = Some(replica_set(deployment, &hash, wanted, sizes.initial_size())),
+        Some(current) if !paused => out.resize = sizes.next_sizes(current, &old),
         Some(current) => out.resize = resize(current, sizes.replicas - sizes.old_total).into_iter().collect(),
     }
     if current.is_some() {
@@ -86,8 +87,12 @@ struct Sizes {
 impl Sizes {
     fn of(deployment: &Value, old: &[&Value]) -> Self {
         let replicas = number(deployment, "/spec/replicas");
-        let limit = |field: &str, up: bool| {
-            percentage(deployment.pointer(&format!("/spec/strategy/rollingUpdate/{field}")), replicas, up)
+        let limit = |field: &str, round_up: bool| {
+            percentage(
+                deployment.pointer(&format!("/spec/strategy/rollingUpdate/{field}")),
+                replicas,
+                round_up,
+            )
         };
         let (surge, mut unavailable) = (limit("maxSurge", true), limit("maxUnavailable", false));
         if surge == 0 && unavailable == 0 {
@@ -105,7 +110,7 @@ impl Sizes {
     }
 
     /// Returns the initial size of a new ReplicaSet.
-    fn first(&self) -> i64 {
+    fn initial_size(&self) -> i64 {
         if self.recreate {
             return if self.old_total == 0 && self.old_present == 0 { self.replicas } else { 0 };
         }
@@ -113,7 +118,7 @@ impl Sizes {
     }
 
     /// Returns the name and next size of each ReplicaSet that must be resized.
-    fn steps(&self, current: &Value, old: &[&Value]) -> Vec<(String, i64)> {
+    fn next_sizes(&self, current: &Value, old: &[&Value]) -> Vec<(String, i64)> {
         let size = number(current, "/spec/replicas");
         if self.recreate {
             let mut out: Vec<_> = old.iter().filter_map(|set| resize(set, 0)).collect();
@@ -123,26 +128,26 @@ impl Sizes {
             return out;
         }
         let mut out = Vec::new();
-        let grown = if self.old_total == 0 {
+        let new_size = if self.old_total == 0 {
             self.replicas
         } else {
             let room = self.replicas + self.surge - self.old_total;
             size.max(room.min(self.replicas)).min(self.replicas)
         };
-        out.extend(resize(current, grown));
-        out.extend(self.shrink(current, old, grown));
+        out.extend(resize(current, new_size));
+        out.extend(self.shrink(current, old, new_size));
         out
     }
 
     /// Scales down the old ReplicaSets. Unready pods are removed immediately, and ready pods are removed as new pods become available.
-    fn shrink(&self, current: &Value, old: &[&Value], grown: i64) -> Vec<(String, i64)> {
+    fn shrink(&self, current: &Value, old: &[&Value], new_size: i64) -> Vec<(String, i64)> {
         let available =
             |set: &Value| number(set, "/status/availableReplicas").min(number(set, "/spec/replicas"));
-        let least = self.replicas - self.unavailable;
-        let fresh = available(current);
-        let unready_new = grown - fresh;
+        let min_available = self.replicas - self.unavailable;
+        let available_new = available(current);
+        let unready_new = new_size - available_new;
         // The number of pods that can be removed without availability falling below the minimum.
-        let mut budget = (self.old_total + grown - least - unready_new).clamp(0, self.old_total);
+        let mut budget = (self.old_total + new_size - min_available - unready_new).clamp(0, self.old_total);
         let mut out = Vec::new();
         let mut sizes: Vec<(&Value, i64)> =
             old.iter().map(|set| (*set, number(set, "/spec/replicas"))).collect();
@@ -152,11 +157,11 @@ impl Sizes {
             budget -= unready;
         }
         let ready_left: i64 = sizes.iter().map(|(_, size)| size).sum();
-        let mut spare = (ready_left + fresh - least).clamp(0, ready_left).min(budget);
+        let mut removable = (ready_left + available_new - min_available).clamp(0, ready_left).min(budget);
         for (set, size) in &mut sizes {
-            let less = spare.min(*size);
-            *size -= less;
-            spare -= less;
+            let reduction = removable.min(*size);
+            *size -= reduction;
+            removable -= reduction;
             out.extend(resize(set, *size));
         }
         out
@@ -169,13 +174,13 @@ fn resize(set: &Value, size: i64) -> Option<(String, i64)> {
 }
 
 /// An absolute number or a percentage of the replicas, rounded up or down.
-fn percentage(value: Option<&Value>, of: i64, up: bool) -> i64 {
+fn percentage(value: Option<&Value>, base_count: i64, round_up: bool) -> i64 {
     match value {
         Some(Value::Number(number)) => number.as_i64().unwrap_or_default().max(0),
         Some(Value::String(text)) => {
             let percent: i64 = text.trim_end_matches('%').parse().unwrap_or_default();
-            let hundredths = percent.max(0).saturating_mul(of);
-            if up { (hundredths + 99) / 100 } else { hundredths / 100 }
+            let hundredths = percent.max(0).saturating_mul(base_count);
+            if round_up { (hundredths + 99) / 100 } else { hundredths / 100 }
         }
         _ => 0,
     }
@@ -263,8 +268,8 @@ fn status(deployment: &Value, current: Option<&Value>, sets: &[Value], now: &str
 }
 
 /// Builds a condition. The existing timestamps are kept as long as the condition does not change.
-fn condition(deployment: &Value, kind: &str, holds: bool, reason: &str, message: &str, now: &str) -> Value {
-    let status = if holds { "True" } else { "False" };
+fn condition(deployment: &Value, kind: &str, is_true: bool, reason: &str, message: &str, now: &str) -> Value {
+    let status = if is_true { "True" } else { "False" };
     let known = deployment.pointer("/status/conditions").and_then(Value::as_array);
     let known = known.into_iter().flatten().find(|condition| condition["type"] == kind);
     let kept = |field: &str, same: bool| match known {
@@ -416,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_is_what_kubectl_waits_for() {
+    fn a_finished_rollout_has_the_status_that_kubectl_waits_for() {
         let (mut object, mut sets) = (deployment(3, "i:1"), Vec::new());
         settle(&mut object, &mut sets, "");
         let status = plan(&object, &sets, "now").status;
@@ -454,10 +459,10 @@ mod tests {
     #[case(Value::Null, 3, true, 0)]
     fn percentages_are_resolved_and_rounded(
         #[case] value: Value,
-        #[case] of: i64,
-        #[case] up: bool,
-        #[case] comes_to: i64,
+        #[case] base_count: i64,
+        #[case] round_up: bool,
+        #[case] expected: i64,
     ) {
-        assert_eq!(percentage(Some(&value), of, up), comes_to);
+        assert_eq!(percentage(Some(&value), base_count, round_up), expected);
     }
 }

@@ -40,7 +40,7 @@ pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), Ap
         let (daemon_sets, mut daemon_watch) = local.list_and_watch(DAEMON_SETS)?;
         let (jobs, mut job_watch) = local.list_and_watch(JOBS)?;
         let (_, mut node_watch) = local.list_and_watch(NODES)?;
-        let mut seen = Queues::default();
+        let mut queues = Queues::default();
         for (kind, objects) in [
             (DEPLOYMENTS, &deployments),
             (REPLICA_SETS, &sets),
@@ -50,23 +50,23 @@ pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), Ap
             (PODS, &pods),
         ] {
             for stored in objects {
-                seen.see(kind, stored, true);
+                queues.observe(kind, stored, true);
             }
         }
         loop {
-            runner.settle(&mut seen);
-            let followed = tokio::select! {
+            runner.reconcile_queued(&mut queues);
+            let watch_result = tokio::select! {
                 () = &mut stop => return Ok(()),
-                batch = deployment_watch.next_batch() => batch.map(|events| seen.follow(DEPLOYMENTS, &events)),
-                batch = set_watch.next_batch() => batch.map(|events| seen.follow(REPLICA_SETS, &events)),
-                batch = pod_watch.next_batch() => batch.map(|events| seen.follow(PODS, &events)),
-                batch = stateful_watch.next_batch() => batch.map(|events| seen.follow(STATEFUL_SETS, &events)),
-                batch = daemon_watch.next_batch() => batch.map(|events| seen.follow(DAEMON_SETS, &events)),
-                batch = job_watch.next_batch() => batch.map(|events| seen.follow(JOBS, &events)),
-                batch = node_watch.next_batch() => batch.map(|_| seen.enqueue_daemon_sets(local)),
+                batch = deployment_watch.next_batch() => batch.map(|events| queues.handle_events(DEPLOYMENTS, &events)),
+                batch = set_watch.next_batch() => batch.map(|events| queues.handle_events(REPLICA_SETS, &events)),
+                batch = pod_watch.next_batch() => batch.map(|events| queues.handle_events(PODS, &events)),
+                batch = stateful_watch.next_batch() => batch.map(|events| queues.handle_events(STATEFUL_SETS, &events)),
+                batch = daemon_watch.next_batch() => batch.map(|events| queues.handle_events(DAEMON_SETS, &events)),
+                batch = job_watch.next_batch() => batch.map(|events| queues.handle_events(JOBS, &events)),
+                batch = node_watch.next_batch() => batch.map(|_| queues.enqueue_daemon_sets(local)),
             };
             // A watch has fallen too far behind, so relist.
-            if followed.is_err() {
+            if watch_result.is_err() {
                 break;
             }
         }
@@ -79,33 +79,33 @@ struct Queues {
     deployments: BTreeSet<Key>,
     sets: BTreeSet<Key>,
     /// StatefulSets, DaemonSets and Jobs.
-    direct: BTreeSet<(GroupResource, Key)>,
-    loose_sets: Orphans,
-    loose_pods: Orphans,
+    pod_owners: BTreeSet<(GroupResource, Key)>,
+    orphaned_sets: Orphans,
+    orphaned_pods: Orphans,
 }
 
 impl Queues {
     fn enqueue_daemon_sets(&mut self, local: &Local) {
         for set in local.list(DAEMON_SETS, None) {
-            self.direct
+            self.pod_owners
                 .insert((DAEMON_SETS, (meta(&set, "namespace").to_owned(), meta(&set, "name").to_owned())));
         }
     }
 
-    fn follow(&mut self, kind: GroupResource, events: &[Arc<Event>]) {
+    fn handle_events(&mut self, kind: GroupResource, events: &[Arc<Event>]) {
         for event in events {
-            self.see(kind, &event.object, event.ty != EventType::Deleted);
+            self.observe(kind, &event.object, event.ty != EventType::Deleted);
         }
     }
 
     /// Records an object and enqueues the affected workloads. If `exists` is false, the object was deleted and this is its last state.
-    fn see(&mut self, kind: GroupResource, stored: &Stored, exists: bool) {
+    fn observe(&mut self, kind: GroupResource, stored: &Stored, exists: bool) {
         let object = parse(&stored.body);
         let namespace = meta(&object, "namespace");
-        let own: Key = (namespace.to_owned(), meta(&object, "name").to_owned());
-        let now = exists.then_some(&object);
+        let key: Key = (namespace.to_owned(), meta(&object, "name").to_owned());
+        let current = exists.then_some(&object);
         if matches!(kind, STATEFUL_SETS | DAEMON_SETS | JOBS) {
-            self.direct.insert((kind, own));
+            self.pod_owners.insert((kind, key));
             return;
         }
         // A pod that its StatefulSet released has no owner reference, but still occupies a name that the StatefulSet needs. So find the
@@ -114,21 +114,21 @@ impl Queues {
             .as_str()
             .and_then(|name| name.rsplit_once('-'))
         {
-            self.direct.insert((STATEFUL_SETS, (namespace.to_owned(), set.to_owned())));
+            self.pod_owners.insert((STATEFUL_SETS, (namespace.to_owned(), set.to_owned())));
         }
         if kind == DEPLOYMENTS {
-            self.loose_sets.see_owner(&own, now);
-            self.deployments.insert(own);
+            self.orphaned_sets.observe_owner(&key, current);
+            self.deployments.insert(key);
             return;
         }
         if kind == REPLICA_SETS {
-            self.loose_pods.see_owner(&own, now);
-            self.deployments.extend(self.loose_sets.see(&own, now));
-            self.sets.insert(own);
+            self.orphaned_pods.observe_owner(&key, current);
+            self.deployments.extend(self.orphaned_sets.observe(&key, current));
+            self.sets.insert(key);
         } else {
             // A pod that is terminating or has terminated cannot be adopted.
-            let active = now.filter(|pod| replicas::is_active(pod));
-            self.sets.extend(self.loose_pods.see(&own, active));
+            let active = current.filter(|pod| replicas::is_active(pod));
+            self.sets.extend(self.orphaned_pods.observe(&key, active));
         }
         let references = object.pointer("/metadata/ownerReferences").and_then(Value::as_array);
         for reference in references.into_iter().flatten() {
@@ -137,9 +137,9 @@ impl Queues {
             match reference["kind"].as_str() {
                 Some("ReplicaSet") => self.sets.insert(owner),
                 Some("Deployment") => self.deployments.insert(owner),
-                Some("StatefulSet") => self.direct.insert((STATEFUL_SETS, owner)),
-                Some("DaemonSet") => self.direct.insert((DAEMON_SETS, owner)),
-                Some("Job") => self.direct.insert((JOBS, owner)),
+                Some("StatefulSet") => self.pod_owners.insert((STATEFUL_SETS, owner)),
+                Some("DaemonSet") => self.pod_owners.insert((DAEMON_SETS, owner)),
+                Some("Job") => self.pod_owners.insert((JOBS, owner)),
                 _ => false,
             };
         }
@@ -151,50 +151,55 @@ struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    fn settle(&self, seen: &mut Queues) {
-        for (namespace, name) in std::mem::take(&mut seen.deployments) {
-            if let Err(error) = self.deployment(&namespace, &name, &seen.loose_sets) {
+    fn reconcile_queued(&self, queues: &mut Queues) {
+        for (namespace, name) in std::mem::take(&mut queues.deployments) {
+            if let Err(error) = self.reconcile_deployment(&namespace, &name, &queues.orphaned_sets) {
                 tracing::warn!(%namespace, deployment = %name, %error, "failed to reconcile Deployment");
             }
         }
-        for (namespace, name) in std::mem::take(&mut seen.sets) {
-            if let Err(error) = self.replica_set(&namespace, &name, &seen.loose_pods) {
+        for (namespace, name) in std::mem::take(&mut queues.sets) {
+            if let Err(error) = self.reconcile_replica_set(&namespace, &name, &queues.orphaned_pods) {
                 tracing::warn!(%namespace, replicaset = %name, %error, "failed to reconcile ReplicaSet");
             }
         }
-        for (kind, (namespace, name)) in std::mem::take(&mut seen.direct) {
+        for (kind, (namespace, name)) in std::mem::take(&mut queues.pod_owners) {
             let Some(owner) = self.local.get(kind, &namespace, &name).filter(|owner| !is_deleting(owner))
             else {
                 continue;
             };
-            if let Err(error) = self.direct(kind, &owner, &seen.loose_pods) {
+            if let Err(error) = self.reconcile_pod_owner(kind, &owner, &queues.orphaned_pods) {
                 tracing::warn!(%namespace, kind = kind.1, %name, %error, "failed to reconcile workload");
             }
         }
     }
 
     /// Reconciles a StatefulSet, DaemonSet or Job.
-    fn direct(&self, resource: GroupResource, owner: &Value, loose: &Orphans) -> Result<(), ApiError> {
+    fn reconcile_pod_owner(
+        &self,
+        resource: GroupResource,
+        owner: &Value,
+        orphans: &Orphans,
+    ) -> Result<(), ApiError> {
         let (namespace, kind) = (meta(owner, "namespace"), owner["kind"].as_str().unwrap_or_default());
         let component = format!("{}-controller", kind.to_lowercase());
-        let about = EventSubject { object: owner, component: &component, host: "" };
-        self.check_size(&about)?;
-        let pods = self.claimed(PODS, owner, kind, loose)?;
+        let subject = EventSubject { object: owner, component: &component, host: "" };
+        self.check_size(&subject)?;
+        let pods = self.claim_objects(PODS, owner, kind, orphans)?;
         let plan = match resource {
             STATEFUL_SETS => stateful_set::plan(owner, &pods),
             DAEMON_SETS => daemon_set::plan(owner, &pods, &self.local.list(NODES, None)),
             _ => job::plan(owner, &pods, &time_text(Timestamp::now())),
         };
-        self.report(resource, owner, &plan.status)?;
+        self.write_status(resource, owner, &plan.status)?;
         for pod in plan.delete {
-            self.delete_pod(&about, meta(pod, "name"))?;
+            self.delete_pod(&subject, meta(pod, "name"))?;
         }
         for claim in &plan.claims {
             if self.local.get(VOLUME_CLAIMS, namespace, meta(claim, "name")).is_none() {
                 self.local.create(VOLUME_CLAIMS, namespace, claim)?;
             }
         }
-        plan.create.iter().try_for_each(|pod| self.create_pod(&about, pod))
+        plan.create.iter().try_for_each(|pod| self.create_pod(&subject, pod))
     }
 
     fn check_size(&self, owner: &EventSubject<'_>) -> Result<(), ApiError> {
@@ -228,15 +233,15 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn deployment(&self, namespace: &str, name: &str, loose: &Orphans) -> Result<(), ApiError> {
+    fn reconcile_deployment(&self, namespace: &str, name: &str, orphans: &Orphans) -> Result<(), ApiError> {
         let Some(deployment) = self.local.get(DEPLOYMENTS, namespace, name) else { return Ok(()) };
-        let sets = self.claimed(REPLICA_SETS, &deployment, "Deployment", loose)?;
+        let sets = self.claim_objects(REPLICA_SETS, &deployment, "Deployment", orphans)?;
         let now = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
         let plan = rollout::plan(&deployment, &sets, &now);
         if let Some((revision, set)) = &plan.revision {
-            self.note_revision(DEPLOYMENTS, namespace, name, *revision)?;
+            self.record_revision(DEPLOYMENTS, namespace, name, *revision)?;
             if let Some(set) = set {
-                self.note_revision(REPLICA_SETS, namespace, set, *revision)?;
+                self.record_revision(REPLICA_SETS, namespace, set, *revision)?;
             }
         }
         if let Some(set) = &plan.create {
@@ -253,7 +258,7 @@ impl Runner<'_> {
         for set in &plan.delete {
             ignore_not_found(self.local.delete(REPLICA_SETS, (namespace, set), None, None))?;
         }
-        self.report(DEPLOYMENTS, &deployment, &plan.status)
+        self.write_status(DEPLOYMENTS, &deployment, &plan.status)
     }
 
     /// Creates a ReplicaSet. If the name is taken by a ReplicaSet that the Deployment does not control, this increments the collision
@@ -285,13 +290,13 @@ impl Runner<'_> {
     }
 
     fn emit_scaled(&self, deployment: &Value, set: &str, from: i64, to: i64) {
-        let about = EventSubject { object: deployment, component: "deployment-controller", host: "" };
-        let way = if to > from { "up" } else { "down" };
-        let text = format!("Scaled {way} replica set {set} from {from} to {to}");
-        events::emit_event(self.local, &about, ("Normal", "ScalingReplicaSet"), &text, None);
+        let subject = EventSubject { object: deployment, component: "deployment-controller", host: "" };
+        let direction = if to > from { "up" } else { "down" };
+        let text = format!("Scaled {direction} replica set {set} from {from} to {to}");
+        events::emit_event(self.local, &subject, ("Normal", "ScalingReplicaSet"), &text, None);
     }
 
-    fn note_revision(
+    fn record_revision(
         &self,
         kind: GroupResource,
         namespace: &str,
@@ -303,20 +308,20 @@ impl Runner<'_> {
         }))
     }
 
-    fn replica_set(&self, namespace: &str, name: &str, loose: &Orphans) -> Result<(), ApiError> {
+    fn reconcile_replica_set(&self, namespace: &str, name: &str, orphans: &Orphans) -> Result<(), ApiError> {
         let Some(set) = self.local.get(REPLICA_SETS, namespace, name) else { return Ok(()) };
-        let pods = self.claimed(PODS, &set, "ReplicaSet", loose)?;
-        let near = if replicas::is_too_large(&set, &pods) { self.sibling_pods(&set) } else { Vec::new() };
-        let plan = replicas::plan(&set, &pods, &near);
-        let about = EventSubject { object: &set, component: "replicaset-controller", host: "" };
-        self.check_size(&about)?;
+        let pods = self.claim_objects(PODS, &set, "ReplicaSet", orphans)?;
+        let siblings = if replicas::is_too_large(&set, &pods) { self.sibling_pods(&set) } else { Vec::new() };
+        let plan = replicas::plan(&set, &pods, &siblings);
+        let subject = EventSubject { object: &set, component: "replicaset-controller", host: "" };
+        self.check_size(&subject)?;
         for _ in 0..plan.create {
-            self.create_pod(&about, &replicas::pod(&set))?;
+            self.create_pod(&subject, &replicas::pod(&set))?;
         }
         for pod in &plan.delete {
-            self.delete_pod(&about, pod)?;
+            self.delete_pod(&subject, pod)?;
         }
-        self.report(REPLICA_SETS, &set, &plan.status)
+        self.write_status(REPLICA_SETS, &set, &plan.status)
     }
 
     /// The pods of the other ReplicaSets of the same Deployment.
@@ -327,65 +332,68 @@ impl Runner<'_> {
         others.flat_map(|uid| self.local.owned(PODS, uid)).collect()
     }
 
-    fn report(&self, kind: GroupResource, object: &Value, status: &Value) -> Result<(), ApiError> {
+    fn write_status(&self, kind: GroupResource, object: &Value, status: &Value) -> Result<(), ApiError> {
         if object.get("status") == Some(status) {
             return Ok(());
         }
-        let place = (meta(object, "namespace"), meta(object, "name"));
-        ignore_not_found(self.local.update_status(kind, place, |object| object["status"] = status.clone()))
+        let namespaced_name = (meta(object, "namespace"), meta(object, "name"));
+        ignore_not_found(
+            self.local.update_status(kind, namespaced_name, |object| object["status"] = status.clone()),
+        )
     }
 
     /// Adopts matching orphans, releases the objects that the owner's selector no longer matches, and returns the objects that the owner
     /// controls afterwards.
-    fn claimed(
+    fn claim_objects(
         &self,
         kind: GroupResource,
         owner: &Value,
         owner_kind: &str,
-        loose: &Orphans,
+        orphans: &Orphans,
     ) -> Result<Vec<Value>, ApiError> {
         let (namespace, uid) = (meta(owner, "namespace"), meta(owner, "uid"));
         let mut found_objects: BTreeMap<String, Value> = BTreeMap::new();
-        let mut named = loose.adoptable_by(owner);
-        named.retain(|name| owner_kind != "StatefulSet" || stateful_set::ordinal(owner, name).is_some());
-        let near = named.iter().filter_map(|name| self.local.get(kind, namespace, name));
-        for object in self.local.owned(kind, uid).into_iter().chain(near) {
+        let mut adoptable_names = orphans.adoptable_by(owner);
+        adoptable_names
+            .retain(|name| owner_kind != "StatefulSet" || stateful_set::ordinal(owner, name).is_some());
+        let adoptable = adoptable_names.iter().filter_map(|name| self.local.get(kind, namespace, name));
+        for object in self.local.owned(kind, uid).into_iter().chain(adoptable) {
             found_objects.insert(meta(&object, "name").to_owned(), object);
         }
-        let mut own = Vec::new();
+        let mut controlled = Vec::new();
         for (name, object) in found_objects {
-            let place = (namespace, name.as_str());
+            let namespaced_name = (namespace, name.as_str());
             let active = kind != PODS || replicas::is_active(&object);
             match claims::claim(owner, &object) {
-                Claim::Keep => own.push(object),
+                Claim::Keep => controlled.push(object),
                 Claim::Ignore => {}
                 // Upstream's controllers ignore pods that are terminating or have terminated.
                 Claim::Adopt | Claim::Release if !active => {}
-                Claim::Adopt => own.extend(self.take(kind, place, owner, owner_kind)?),
-                Claim::Release => ignore_not_found(self.local.update(kind, place, |object| {
+                Claim::Adopt => controlled.extend(self.adopt(kind, namespaced_name, owner, owner_kind)?),
+                Claim::Release => ignore_not_found(self.local.update(kind, namespaced_name, |object| {
                     if claims::claim(owner, object) == Claim::Release {
                         claims::remove_owner(object, uid);
                     }
                 }))?,
             }
         }
-        Ok(own)
+        Ok(controlled)
     }
 
     /// Makes the owner the object's controller, unless the object has been deleted or adopted by another owner in the meantime.
-    fn take(
+    fn adopt(
         &self,
         kind: GroupResource,
-        place: (&str, &str),
+        namespaced_name: (&str, &str),
         owner: &Value,
         owner_kind: &str,
     ) -> Result<Option<Value>, ApiError> {
-        let taken = self.local.update(kind, place, |object| {
+        let adopted = self.local.update(kind, namespaced_name, |object| {
             if claims::claim(owner, object) == Claim::Adopt {
                 claims::add_owner(object, replicas::owner(owner, owner_kind));
             }
         });
-        match taken {
+        match adopted {
             Ok(object) => Ok((claims::claim(owner, &object) == Claim::Keep).then_some(object)),
             Err(error) if error.code() == 404 => Ok(None),
             Err(error) => Err(error),

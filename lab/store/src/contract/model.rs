@@ -78,7 +78,7 @@ fn check(fixture: &Fixture, model: &Model, revision: u64) {
         model.iter().map(|(key, (revision, ..))| (key.clone(), *revision)).collect();
     assert_eq!(seen.indexed, indexed);
     for resource in [PODS, NODES] {
-        let expected = model.keys().filter(|(of, ..)| *of == resource.0).count();
+        let expected = model.keys().filter(|(resource_id, ..)| *resource_id == resource.0).count();
         assert_eq!(seen.stats[usize::from(resource.0)].objects, expected);
     }
 }
@@ -91,13 +91,13 @@ fn run(backing: Backing, actions: &[Action]) {
             Action::Restart => fixture.restart(),
             Action::Transaction { steps, abort } => {
                 let (mut next, mut reached) = (model.clone(), revision);
-                let answer = fixture.store.write(|tx| {
+                let outcome = fixture.store.write(|tx| {
                     for step in steps {
                         apply(step, &mut next, &mut reached, tx);
                     }
                     if *abort { Err(()) } else { Ok(()) }
                 });
-                assert_eq!(answer.is_err(), *abort);
+                assert_eq!(outcome.is_err(), *abort);
                 if !abort {
                     (model, revision) = (next, reached);
                 }

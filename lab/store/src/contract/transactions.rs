@@ -5,16 +5,16 @@ use rstest::rstest;
 use super::*;
 
 #[rstest]
-fn lists_in_key_order_and_pages(
+fn list_returns_objects_in_key_order_and_resumes_after_a_key(
     #[values(Backing::Memory, Backing::Disk)] backing: Backing,
-    #[values(false, true)] again: bool,
+    #[values(false, true)] after_restart: bool,
 ) {
     let mut fixture = Fixture::new(backing);
     for (namespace, name) in [("kube", "b"), ("kube-system", "a"), ("a", "z"), ("kube", "a"), ("kube", "a-b")]
     {
         fixture.put(PODS, pod(namespace, name, 0));
     }
-    if again {
+    if after_restart {
         fixture.restart();
     }
     let all = ["a/z", "kube-system/a", "kube/a", "kube/a-b", "kube/b"];
@@ -189,7 +189,9 @@ fn unknown_resources_and_absent_objects_are_rejected() {
 }
 
 #[rstest]
-fn a_closed_store_reads_and_does_not_write(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {
+fn a_closed_store_serves_reads_and_rejects_writes(
+    #[values(Backing::Memory, Backing::Disk)] backing: Backing,
+) {
     let mut fixture = Fixture::new(backing);
     fixture.put(PODS, pod("d", "p", 1));
     fixture.store.close().unwrap();

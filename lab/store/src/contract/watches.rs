@@ -87,7 +87,7 @@ async fn list_watch_relists_after_falling_behind() {
 
 #[rstest]
 #[tokio::test]
-async fn a_watch_from_an_evicted_revision_is_gone(
+async fn a_watch_from_an_evicted_revision_fails_with_gone(
     #[values(Backing::Memory, Backing::Disk)] backing: Backing,
 ) {
     let history = History { max_events: 4, max_bytes: usize::MAX, min_events: 0 };
@@ -115,9 +115,9 @@ async fn a_watch_from_an_evicted_revision_is_gone(
 fn the_log_is_bounded_in_bytes() {
     let history = History { max_events: usize::MAX, max_bytes: 20_000, min_events: 2 };
     let fixture = Fixture::with_history(Backing::Memory, history);
-    let fat = |n: u64| json!({"metadata": {"name": "p"}, "pad": "x".repeat(5000), "n": n});
+    let large_object = |n: u64| json!({"metadata": {"name": "p"}, "pad": "x".repeat(5000), "n": n});
     for n in 0..50 {
-        fixture.put(PODS, fat(n));
+        fixture.put(PODS, large_object(n));
         let stats = fixture.store.read(|view| view.stats(PODS));
         assert!(stats.event_bytes <= 20_000 || stats.events <= 2, "{stats:?}");
     }
@@ -129,7 +129,9 @@ fn the_log_is_bounded_in_bytes() {
 /// Writers create, update and delete concurrently. Every watcher ends up with exactly the stored state, whichever revision it starts at.
 #[rstest]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_writers_leave_no_gap(#[values(Backing::Memory, Backing::Disk)] backing: Backing) {
+async fn watches_miss_no_event_with_concurrent_writers(
+    #[values(Backing::Memory, Backing::Disk)] backing: Backing,
+) {
     const WRITERS: u64 = 4;
     const ROUNDS: u64 = 400;
     let history = History { max_events: usize::MAX, max_bytes: usize::MAX, min_events: 0 };

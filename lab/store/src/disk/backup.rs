@@ -29,12 +29,12 @@ impl Backup {
 
     /// Restores the files from the backup.
     pub(super) fn restore(&self) -> io::Result<()> {
-        let spoilt = self.backup_path.with_extension("spoilt");
-        remove(&spoilt)?;
+        let damaged = self.backup_path.with_extension("spoilt");
+        remove(&damaged)?;
         sync_tree(&self.backup_path)?;
-        rename(&self.objects, &spoilt)?;
+        rename(&self.objects, &damaged)?;
         rename(&self.backup_path, &self.objects)?;
-        remove(&spoilt)
+        remove(&damaged)
     }
 
     /// Deletes the backup.
@@ -83,7 +83,7 @@ fn back_up(from: &Path, to: &Path) -> io::Result<()> {
         if entry.file_type()?.is_dir() {
             back_up(&path, &target)?;
         } else if is_journal(&path) {
-            copy_without_tail(&path, &target)?;
+            copy_without_trailing_zeros(&path, &target)?;
         } else if fs::hard_link(&path, &target).is_err() {
             // Not every file system supports hard links.
             fs::copy(&path, &target)?;
@@ -93,7 +93,7 @@ fn back_up(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Copies a file, leaving a hole in place of its trailing zeros. A new journal consists of 64 MiB of zeros.
-fn copy_without_tail(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_without_trailing_zeros(from: &Path, to: &Path) -> io::Result<()> {
     let mut source = File::open(from)?;
     let mut target = private_file().create(true).truncate(true).open(to)?;
     let mut buffer = vec![0; CHUNK];

@@ -59,7 +59,7 @@ impl Directory {
     }
 
     /// The path of a new database that is being built to replace a failed database.
-    pub(super) fn fresh(&self) -> PathBuf {
+    pub(super) fn replacement_path(&self) -> PathBuf {
         self.path.join("objects.fresh")
     }
 
@@ -71,19 +71,19 @@ impl Directory {
     /// Cleans up after a database replacement that was interrupted by a crash.
     pub(super) fn finish_replacement(&self) -> Result<(), StoreError> {
         let (objects, failed) = (self.objects(), self.failed());
-        for original in [&failed, &self.found()] {
+        for original in [&failed, &self.backup_path()] {
             if original.exists() && !objects.exists() {
                 rename(original, &objects).map_err(|error| StoreError::io(original, "rename", error))?;
             }
         }
-        for leftover in [failed, self.fresh()] {
+        for leftover in [failed, self.replacement_path()] {
             remove(&leftover).map_err(|error| StoreError::io(&leftover, "remove", error))?;
         }
         Ok(())
     }
 
     /// The path of the backup of the database's files that is kept while the database is being opened.
-    pub(super) fn found(&self) -> PathBuf {
+    pub(super) fn backup_path(&self) -> PathBuf {
         self.path.join("found")
     }
 }
@@ -171,8 +171,9 @@ fn reject_foreign_files(path: &Path) -> Result<(), StoreError> {
         let entry = entry.map_err(|error| StoreError::io(path, "read", error))?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let stem = name.split('.').next().unwrap_or_default();
-        let is_own = has_lock && matches!(stem, "lock" | "head" | "objects" | "found" | "ca" | "kubeconfig");
-        if !is_own && name != "lost+found" {
+        let belongs_to_store =
+            has_lock && matches!(stem, "lock" | "head" | "objects" | "found" | "ca" | "kubeconfig");
+        if !belongs_to_store && name != "lost+found" {
             return Err(StoreError::NotAStore { path: path.to_owned(), found: name });
         }
     }

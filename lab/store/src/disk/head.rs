@@ -75,22 +75,22 @@ impl Head {
 
     fn decode(path: &Path, bytes: &[u8]) -> Result<Self, StoreError> {
         let corrupted = |what: &str| StoreError::Corrupted { path: path.to_owned(), what: what.to_owned() };
-        let word = |at: usize| bytes.get(at..at + 4)?.try_into().ok().map(u32::from_le_bytes);
+        let u32_at = |at: usize| bytes.get(at..at + 4)?.try_into().ok().map(u32::from_le_bytes);
         if bytes.get(..8) != Some(MAGIC) {
             return Err(corrupted("this is not the head file of a data directory"));
         }
-        let format = word(8).ok_or_else(|| corrupted("the file is too short"))?;
+        let format = u32_at(8).ok_or_else(|| corrupted("the file is too short"))?;
         if format > FORMAT {
             return Err(StoreError::NewerFormat { path: path.to_owned(), found: format, known: FORMAT });
         }
         let Ok(bytes) = <&[u8; LENGTH]>::try_from(bytes) else {
             return Err(corrupted("the file has the wrong length"));
         };
-        let long = |at: usize| u64::from_le_bytes(std::array::from_fn(|n| bytes[at + n]));
-        if long(56) != xxh3_64(&bytes[..56]) {
+        let u64_at = |at: usize| u64::from_le_bytes(std::array::from_fn(|n| bytes[at + n]));
+        if u64_at(56) != xxh3_64(&bytes[..56]) {
             return Err(corrupted("the checksum does not match"));
         }
-        let phase = match word(12) {
+        let phase = match u32_at(12) {
             Some(0) => Phase::Creating,
             Some(1) => Phase::Open,
             Some(2) => Phase::Closed,
@@ -98,7 +98,7 @@ impl Head {
         };
         let boot: [u8; 16] = std::array::from_fn(|n| bytes[16 + n]);
         let boot = (boot != [0; 16]).then_some(boot);
-        Ok(Self { phase, boot, committed: long(32), synced: long(40), digest: long(48) })
+        Ok(Self { phase, boot, committed: u64_at(32), synced: u64_at(40), digest: u64_at(48) })
     }
 }
 
@@ -126,10 +126,10 @@ impl HeadFile {
     /// Creates the head file atomically and durably.
     pub(super) fn create(path: &Path, head: Head) -> Result<Self, StoreError> {
         let failed = |error| StoreError::io(path, "create", error);
-        let draft = path.with_extension("new");
-        let mut file = private_file().create(true).truncate(true).open(&draft).map_err(failed)?;
+        let temporary = path.with_extension("new");
+        let mut file = private_file().create(true).truncate(true).open(&temporary).map_err(failed)?;
         file.write_all(&head.encode()).and_then(|()| file.sync_all()).map_err(failed)?;
-        rename(&draft, path).map_err(failed)?;
+        rename(&temporary, path).map_err(failed)?;
         Ok(Self { path: path.to_owned(), file, head })
     }
 

@@ -26,24 +26,24 @@ pub(super) struct Contents {
     pub(super) summary: Summary,
 }
 
-/// Opens the database, passes every object to `take`, and checks the loaded objects against the summary and the head.
+/// Opens the database, passes every object to `accept_object`, and checks the loaded objects against the summary and the head.
 pub(super) fn load(
     path: &Path,
     names: &[String],
     head: Head,
-    take: &mut dyn FnMut(Loaded) -> Result<(), String>,
+    accept_object: &mut dyn FnMut(Loaded) -> Result<(), String>,
 ) -> Result<Contents, StoreError> {
     let (database, objects) = opening::open(path)?;
-    let (stored_summary, counted) = read_all(path, &objects, names, take)?;
+    let (stored_summary, computed) = read_all(path, &objects, names, accept_object)?;
     let summary = match stored_summary {
         Some(summary) => summary,
-        None if counted.count == 0 => Summary::default(),
+        None if computed.count == 0 => Summary::default(),
         None => return Err(corrupted(path, "the summary record is missing".to_owned())),
     };
-    if (summary.count, summary.digest) != (counted.count, counted.digest) {
+    if (summary.count, summary.digest) != (computed.count, computed.digest) {
         let what = format!(
             "checksum mismatch over {} objects; revision {} had {}",
-            counted.count, summary.revision, summary.count
+            computed.count, summary.revision, summary.count
         );
         return Err(corrupted(path, what));
     }
@@ -56,30 +56,31 @@ fn read_all(
     path: &Path,
     objects: &Keyspace,
     names: &[String],
-    take: &mut dyn FnMut(Loaded) -> Result<(), String>,
+    accept_object: &mut dyn FnMut(Loaded) -> Result<(), String>,
 ) -> Result<(Option<Summary>, Summary), StoreError> {
-    let mut counted = Summary::default();
+    let mut computed = Summary::default();
     thread::scope(|scope| {
         let (sender, chunks) = sync_channel(8);
-        let counted = &mut counted;
+        let computed = &mut computed;
         let reader = scope.spawn(move || {
-            panic::catch_unwind(AssertUnwindSafe(|| read_records(path, objects, names, counted, &sender)))
+            panic::catch_unwind(AssertUnwindSafe(|| read_records(path, objects, names, computed, &sender)))
                 .unwrap_or_else(|cause| Err(corrupted(path, panic_text(&*cause))))
         });
         for loaded in chunks.into_iter().flatten() {
-            let named = [&names[usize::from(loaded.resource.0)], &*loaded.namespace, &*loaded.name].join("/");
-            take(loaded).map_err(|what| corrupted(path, format!("record {named}: {what}")))?;
+            let record_name =
+                [&names[usize::from(loaded.resource.0)], &*loaded.namespace, &*loaded.name].join("/");
+            accept_object(loaded).map_err(|what| corrupted(path, format!("record {record_name}: {what}")))?;
         }
         reader.join().unwrap_or_else(|cause| Err(corrupted(path, panic_text(&*cause))))
     })
-    .map(|stored_summary| (stored_summary, counted))
+    .map(|stored_summary| (stored_summary, computed))
 }
 
 fn read_records(
     path: &Path,
     objects: &Keyspace,
     names: &[String],
-    counted: &mut Summary,
+    computed: &mut Summary,
     sender: &SyncSender<Vec<Loaded>>,
 ) -> Result<Option<Summary>, StoreError> {
     let mut stored_summary = None;
@@ -93,7 +94,7 @@ fn read_records(
         }
         let record = record::decode(&key, &value)
             .map_err(|what| corrupted(path, format!("record {}: {what}", key.escape_ascii())))?;
-        counted.add(record.checksum);
+        computed.add(record.checksum);
         let (resource, namespace, name) = record::split_key(&key)
             .ok_or_else(|| corrupted(path, format!("record {}: invalid object key", key.escape_ascii())))?;
         let unknown = || StoreError::UnknownResource { path: path.to_owned(), resource: resource.to_owned() };

@@ -83,14 +83,15 @@ pub(super) struct Opened {
 }
 
 impl Disk {
-    /// Opens `path` and passes every object to `take`, which can reject the object with a message. `first` is the revision of a new store.
+    /// Opens `path` and passes every object to `accept_object`, which can reject the object with a message. `first_revision` is the revision
+    /// of a new store.
     pub(super) fn open(
         path: &Path,
         names: &[String],
         sync: Sync,
-        first: u64,
+        first_revision: u64,
         failure_state: &Arc<FailureState>,
-        take: &mut dyn FnMut(Loaded) -> Result<(), String>,
+        accept_object: &mut dyn FnMut(Loaded) -> Result<(), String>,
     ) -> Result<Opened, StoreError> {
         check_names(names)?;
         let directory = Directory::claim(path)?;
@@ -100,17 +101,17 @@ impl Disk {
             unfinished => create(&directory, unfinished.is_some())?,
         };
         let names: Arc<[String]> = names.into();
-        let backup = Backup::create(&directory.objects(), &directory.found())
-            .map_err(|error| StoreError::io(&directory.found(), "write", error))?;
-        let contents = match load::load(&directory.objects(), &names, head.head, take) {
+        let backup = Backup::create(&directory.objects(), &directory.backup_path())
+            .map_err(|error| StoreError::io(&directory.backup_path(), "write", error))?;
+        let contents = match load::load(&directory.objects(), &names, head.head, accept_object) {
             Ok(contents) => contents,
             Err(error) => {
                 backup.restore().map_err(|error| StoreError::io(&directory.objects(), "restore", error))?;
                 return Err(error);
             }
         };
-        backup.discard().map_err(|error| StoreError::io(&directory.found(), "remove", error))?;
-        let (head, summary) = finish_opening(&directory, &contents, head, first)?;
+        backup.discard().map_err(|error| StoreError::io(&directory.backup_path(), "remove", error))?;
+        let (head, summary) = finish_opening(&directory, &contents, head, first_revision)?;
         let head = Arc::new(Mutex::new(head));
         restrict_permissions(path).map_err(|error| StoreError::io(path, "restrict permissions of", error))?;
         let syncer = Syncer::start(directory.objects(), Arc::clone(&head), Arc::clone(failure_state))?;
@@ -127,13 +128,13 @@ fn finish_opening(
     directory: &Directory,
     contents: &Contents,
     mut head: HeadFile,
-    first: u64,
+    first_revision: u64,
 ) -> Result<(HeadFile, Summary), StoreError> {
     let boot = head::boot_id();
     let power_lost = head.head.phase == Phase::Open && (boot.is_none() || boot != head.head.boot);
     let mut summary = contents.summary;
     summary.revision = match (summary.revision.max(head.head.committed), power_lost) {
-        (0, _) => first,
+        (0, _) => first_revision,
         (reached, true) => reached + LOST_REVISIONS,
         (reached, false) => reached,
     };

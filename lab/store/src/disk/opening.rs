@@ -78,12 +78,12 @@ fn unsupported_format(path: &Path) -> Option<StoreError> {
 
 /// Closes a failed database. Its threads may never stop, so the wait has a timeout.
 pub(super) fn close_with_timeout(database: (Database, Keyspace)) {
-    let (ended, end) = channel();
+    let (closed_sender, closed_receiver) = channel();
     let dropping = thread::Builder::new().name("store-drop".to_owned()).spawn(move || {
         drop(database);
-        let _ = ended.send(());
+        let _ = closed_sender.send(());
     });
-    if dropping.is_ok() && end.recv_timeout(CLOSE_TIMEOUT).is_err() {
+    if dropping.is_ok() && closed_receiver.recv_timeout(CLOSE_TIMEOUT).is_err() {
         tracing::warn!("timed out closing the failed database; its files remain open");
     }
 }

@@ -30,16 +30,16 @@ impl Disk {
         if let Some(database) = self.database.take() {
             opening::close_with_timeout(database);
         }
-        let fresh = self.directory.fresh();
-        let summary = match write_fresh(&fresh, &self.names, objects, revision) {
+        let replacement = self.directory.replacement_path();
+        let summary = match write_replacement(&replacement, &self.names, objects, revision) {
             Ok(summary) => summary,
             Err(error) => {
                 // Remove the partial database, because the disk may be short of space.
-                let _ = remove(&fresh);
+                let _ = remove(&replacement);
                 return Err(error);
             }
         };
-        self.swap(&fresh)?;
+        self.swap(&replacement)?;
         let path = self.directory.objects();
         let database = opening::open(&path)?;
         {
@@ -58,7 +58,7 @@ impl Disk {
 
     /// Moves the new database into the place of the failed database. If the process crashes at any point, the next startup finds either the
     /// new database or the failed database.
-    fn swap(&self, fresh: &Path) -> Result<(), StoreError> {
+    fn swap(&self, replacement: &Path) -> Result<(), StoreError> {
         let (path, failed) = (self.directory.objects(), self.directory.failed());
         let io = |action| {
             let path = path.clone();
@@ -68,13 +68,13 @@ impl Disk {
             remove(&failed).map_err(io("remove the failed copy of"))?;
             rename(&path, &failed).map_err(io("rename"))?;
         }
-        rename(fresh, &path).map_err(io("replace"))?;
+        rename(replacement, &path).map_err(io("replace"))?;
         remove(&failed).map_err(io("remove the failed copy of"))
     }
 }
 
 /// Writes a database with these objects, syncs it, and closes it.
-fn write_fresh(
+fn write_replacement(
     path: &Path,
     names: &[String],
     objects: &[Arc<Stored>],

@@ -18,26 +18,26 @@ use crate::{Index, ObjectChange, ObjectError, ResourceId, Store, StoreError, Sto
 
 const PODS: ResourceId = ResourceId(0);
 
-struct Nothing;
+struct NoIndex;
 
-impl Index for Nothing {
+impl Index for NoIndex {
     fn apply(&mut self, _change: &ObjectChange<'_>) {}
 }
 
-fn open(path: &Path) -> Result<Store<Nothing>, StoreError> {
-    Store::open(&StoreOptions::in_memory(["pods"]).with_data_dir(path), Nothing)
+fn open(path: &Path) -> Result<Store<NoIndex>, StoreError> {
+    Store::open(&StoreOptions::in_memory(["pods"]).with_data_dir(path), NoIndex)
 }
 
 fn open_error(path: &Path) -> StoreError {
     open(path).err().unwrap()
 }
 
-fn put(store: &Store<Nothing>, name: &str, pad: usize) {
+fn put(store: &Store<NoIndex>, name: &str, pad: usize) {
     let object = json!({"metadata": {"name": name}, "pad": "x".repeat(pad)});
     store.write(|tx| tx.put(PODS, object)).unwrap();
 }
 
-fn contents(store: &Store<Nothing>) -> BTreeMap<String, Vec<u8>> {
+fn contents(store: &Store<NoIndex>) -> BTreeMap<String, Vec<u8>> {
     store.read(|view| {
         let objects = view.list(PODS, None, None);
         objects.map(|stored| (stored.name.to_string(), stored.body.to_vec())).collect()
@@ -83,7 +83,7 @@ fn journal(path: &Path) -> PathBuf {
 }
 
 /// Returns a directory as `kill -9` leaves it: with everything that was passed to the operating system, but never closed.
-fn killed(objects: usize) -> TempDir {
+fn directory_after_kill(objects: usize) -> TempDir {
     let (alive, dead) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let store = open(alive.path()).unwrap();
     for n in 0..objects {
@@ -101,7 +101,7 @@ fn edit_head(path: &Path, edit: impl FnOnce(&mut Head)) {
 
 #[test]
 fn a_killed_store_keeps_every_acknowledged_write() {
-    let directory = killed(50);
+    let directory = directory_after_kill(50);
     let store = open(directory.path()).unwrap();
     assert_eq!((contents(&store).len(), store.revision()), (50, 51));
 }
@@ -161,7 +161,7 @@ fn an_interrupted_creation_is_restarted() {
 
 #[test]
 fn a_newer_format_is_not_touched() {
-    let directory = killed(1);
+    let directory = directory_after_kill(1);
     let path = directory.path().join("head");
     let mut bytes = fs::read(&path).unwrap();
     bytes[8..12].copy_from_slice(&(FORMAT + 1).to_le_bytes());
@@ -175,8 +175,11 @@ fn a_newer_format_is_not_touched() {
 #[case(b"FJL\x02", "unsupported database format 2")]
 #[case(b"FJL\x04", "unsupported database format 4")]
 #[case(b"junk", "is corrupted")]
-fn another_database_format_is_not_corruption(#[case] marker: &[u8], #[case] message: &str) {
-    let directory = killed(1);
+fn an_unsupported_database_format_is_distinguished_from_corruption(
+    #[case] marker: &[u8],
+    #[case] message: &str,
+) {
+    let directory = directory_after_kill(1);
     fs::write(directory.path().join("objects/version"), marker).unwrap();
     let before = listing(directory.path());
     let error = open_error(directory.path()).to_string();
@@ -186,7 +189,7 @@ fn another_database_format_is_not_corruption(#[case] marker: &[u8], #[case] mess
 
 #[test]
 fn finding_no_journal_to_sync_is_an_error() {
-    let directory = killed(1);
+    let directory = directory_after_kill(1);
     let (objects, journal) = (directory.path().join("objects"), journal(directory.path()));
     assert!(super::backup::journals(&objects).unwrap().contains(&journal));
     fs::rename(&journal, journal.with_extension("wal")).unwrap();
@@ -194,21 +197,21 @@ fn finding_no_journal_to_sync_is_an_error() {
 }
 
 #[rstest]
-fn a_crash_between_two_renames_loses_nothing(#[values("found", "objects.failed")] aside: &str) {
-    let directory = killed(3);
-    fs::rename(directory.path().join("objects"), directory.path().join(aside)).unwrap();
+fn a_crash_between_two_renames_loses_nothing(#[values("found", "objects.failed")] moved_to: &str) {
+    let directory = directory_after_kill(3);
+    fs::rename(directory.path().join("objects"), directory.path().join(moved_to)).unwrap();
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
 }
 
 #[test]
 fn objects_of_a_resource_that_is_not_served_are_kept() {
-    let directory = killed(3);
+    let directory = directory_after_kill(3);
     let fewer = StoreOptions::in_memory(["services"]).with_data_dir(directory.path());
-    let error = Store::open(&fewer, Nothing).err().unwrap();
+    let error = Store::open(&fewer, NoIndex).err().unwrap();
     assert!(matches!(error, StoreError::UnknownResource { resource, .. } if resource == "pods"));
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
     let more = StoreOptions::in_memory(["services", "pods"]).with_data_dir(directory.path());
-    assert_eq!(Store::open(&more, Nothing).unwrap().read(|view| view.count(ResourceId(1))), 3);
+    assert_eq!(Store::open(&more, NoIndex).unwrap().read(|view| view.count(ResourceId(1))), 3);
 }
 
 #[rstest]
@@ -218,16 +221,18 @@ fn objects_of_a_resource_that_is_not_served_are_kept() {
 fn invalid_resource_names_are_rejected(#[case] names: &[&str]) {
     let directory = TempDir::new().unwrap();
     let options = StoreOptions::in_memory(names.iter().copied()).with_data_dir(directory.path());
-    assert!(matches!(Store::open(&options, Nothing).err(), Some(StoreError::Options(_))));
+    assert!(matches!(Store::open(&options, NoIndex).err(), Some(StoreError::Options(_))));
 }
 
 #[test]
 fn a_missing_or_damaged_head_is_noticed() {
-    let directory = killed(1);
+    let directory = directory_after_kill(1);
     let path = directory.path().join("head");
-    let whole = fs::read(&path).unwrap();
-    for (length, flip) in [(whole.len(), 5), (whole.len(), 14), (whole.len(), 40), (63, 0), (10, 0), (0, 0)] {
-        let mut bytes = whole[..length].to_vec();
+    let original = fs::read(&path).unwrap();
+    for (length, flip) in
+        [(original.len(), 5), (original.len(), 14), (original.len(), 40), (63, 0), (10, 0), (0, 0)]
+    {
+        let mut bytes = original[..length].to_vec();
         if let Some(byte) = bytes.get_mut(flip) {
             *byte ^= 4;
         }
@@ -237,22 +242,22 @@ fn a_missing_or_damaged_head_is_noticed() {
     }
     fs::remove_file(&path).unwrap();
     assert!(matches!(open_error(directory.path()), StoreError::Corrupted { .. }));
-    fs::write(&path, whole).unwrap();
+    fs::write(&path, original).unwrap();
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 1);
 }
 
 #[test]
 fn a_truncated_journal_is_rejected_and_left_unchanged() {
-    let directory = killed(20);
+    let directory = directory_after_kill(20);
     let path = journal(directory.path());
-    let whole = fs::read(&path).unwrap();
-    for cut in [whole.len() - 1, whole.len() * 2 / 3, 1, 0] {
-        fs::write(&path, &whole[..cut]).unwrap();
+    let original = fs::read(&path).unwrap();
+    for cut in [original.len() - 1, original.len() * 2 / 3, 1, 0] {
+        fs::write(&path, &original[..cut]).unwrap();
         let error = open_error(directory.path());
         assert!(matches!(error, StoreError::LostWrites { answered: 21, .. }), "{error}");
-        assert_eq!(fs::read(&path).unwrap(), whole[..cut]);
+        assert_eq!(fs::read(&path).unwrap(), original[..cut]);
     }
-    fs::write(&path, whole).unwrap();
+    fs::write(&path, original).unwrap();
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 20);
 }
 
@@ -270,7 +275,7 @@ fn an_older_copy_of_the_objects_is_rejected() {
 /// After a power loss, unsynced writes may be missing, but synced writes must be present. No revision is reused.
 #[test]
 fn after_a_power_cut_only_unsynced_writes_may_be_missing() {
-    let directory = killed(5);
+    let directory = directory_after_kill(5);
     edit_head(directory.path(), |head| {
         head.boot = Some([7; 16]);
         head.committed = 9;
@@ -286,8 +291,8 @@ fn after_a_power_cut_only_unsynced_writes_may_be_missing() {
 }
 
 #[test]
-fn missing_writes_are_rejected_without_a_reboot() {
-    let directory = killed(5);
+fn opening_fails_if_writes_are_missing_and_the_machine_did_not_reboot() {
+    let directory = directory_after_kill(5);
     edit_head(directory.path(), |head| {
         assert_eq!(head.boot, boot_id());
         head.committed = 7;
@@ -296,7 +301,7 @@ fn missing_writes_are_rejected_without_a_reboot() {
 }
 
 /// Returns a directory whose database has grown enough to have table files, sealed journals and an active journal.
-fn grown() -> TempDir {
+fn large_directory() -> TempDir {
     let (alive, dead) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let store = open(alive.path()).unwrap();
     for n in 0..1200_u32 {
@@ -314,11 +319,11 @@ fn grown() -> TempDir {
 /// needs.
 #[test]
 fn a_damaged_manifest_is_rejected() {
-    let directory = killed(3);
+    let directory = directory_after_kill(3);
     let path = directory.path().join("objects/keyspaces/1/v0");
-    let whole = fs::read(&path).unwrap();
-    for at in 0..whole.len() {
-        let mut bytes = whole.clone();
+    let original = fs::read(&path).unwrap();
+    for at in 0..original.len() {
+        let mut bytes = original.clone();
         bytes[at] ^= 1;
         fs::write(&path, bytes).unwrap();
         let error = open_error(directory.path());
@@ -327,7 +332,7 @@ fn a_damaged_manifest_is_rejected() {
             "{at}: {error}"
         );
     }
-    fs::write(&path, whole).unwrap();
+    fs::write(&path, original).unwrap();
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
     // Check that no thread is parked in a panic hook. If one is, this call blocks forever.
     std::panic::set_hook(std::panic::take_hook());
@@ -335,7 +340,7 @@ fn a_damaged_manifest_is_rejected() {
 
 #[test]
 fn a_foreign_directory_among_the_keyspaces_is_rejected() {
-    let directory = killed(3);
+    let directory = directory_after_kill(3);
     let path = directory.path().join("objects/keyspaces/1.bak");
     fs::create_dir(&path).unwrap();
     let error = open_error(directory.path());
@@ -363,8 +368,8 @@ fn damage() -> impl Strategy<Value = Damage> {
 
 /// Wherever a file is damaged, the store either reports the damage or has lost nothing. It never panics.
 #[test]
-fn no_damage_goes_unnoticed() {
-    let pristine = grown();
+fn random_file_damage_is_reported_or_loses_no_data() {
+    let pristine = large_directory();
     let before = contents(&open(pristine.path()).unwrap());
     assert_eq!(before.len(), 299);
     let noticed = Cell::new(0);

@@ -3,7 +3,9 @@
 
 use jiff::Timestamp;
 
-use super::super::probes::{self, BACK_OFF, Failing, KILLED, Probe, ProbeKind, RESTART, probe};
+use super::super::probes::{
+    self, BACK_OFF, FIRST_RESTART_DELAY, Failing, KILLED_EXIT_CODE, Probe, ProbeKind, probe,
+};
 use super::{after, between};
 use serde_json::Value;
 
@@ -42,7 +44,7 @@ pub(super) enum State {
     /// It is running.
     Running,
     /// It is waiting to be restarted.
-    Paused,
+    AwaitingRestart,
     /// It has terminated and will not be restarted.
     Ended,
 }
@@ -93,7 +95,7 @@ impl Script {
     ) -> Self {
         let probes = [ProbeKind::Startup, ProbeKind::Liveness, ProbeKind::Readiness]
             .map(|kind| (kind, probe(container, kind)));
-        let passes = |of: ProbeKind| match probes.iter().find(|(kind, _)| *kind == of) {
+        let passes = |wanted_kind: ProbeKind| match probes.iter().find(|(kind, _)| *kind == wanted_kind) {
             Some((_, Probe::PassesAfter(time))) => Some(*time),
             _ => None,
         };
@@ -118,7 +120,7 @@ impl Script {
             if kills && out.ending.is_none_or(|ending| failing.threshold_time() < ending.after) {
                 out.ending = Some(Ending {
                     after: failing.threshold_time(),
-                    exit_code: KILLED,
+                    exit_code: KILLED_EXIT_CODE,
                     killed_by: Some(kind),
                 });
             }
@@ -139,12 +141,12 @@ impl Script {
             next: self.begins,
         };
         let Some(begins) = self.begins.filter(|begins| *begins <= now) else { return waiting };
-        let (restarts, begun, pause) = self.turn(begins, now);
+        let (restarts, begun, pause) = self.run_at(begins, now);
         let end = self.ending.map(|ending| after(begun, ending.after));
         let run = Run { begun, restarts, ..waiting };
         match end {
             Some(end) if end <= now && self.restarts => Run {
-                state: State::Paused,
+                state: State::AwaitingRestart,
                 ended: Some(end),
                 since: end,
                 next: Some(after(end, pause)),
@@ -160,11 +162,11 @@ impl Script {
     fn running(&self, run: Run, end: Option<Timestamp>, now: Timestamp) -> Run {
         let started_at = self.started_after.map(|time| after(run.begun, time));
         let ready_at = self.ready_after.map(|time| after(run.begun, time));
-        let has_come = |time: &Timestamp| *time <= now;
-        let ready = ready_at.filter(has_come);
+        let is_reached = |time: &Timestamp| *time <= now;
+        let ready = ready_at.filter(is_reached);
         Run {
             state: State::Running,
-            started: started_at.is_some_and(|time| has_come(&time)),
+            started: started_at.is_some_and(|time| is_reached(&time)),
             ready: ready.is_some(),
             since: ready.unwrap_or(run.begun),
             next: [end, started_at, ready_at].into_iter().flatten().filter(|time| *time > now).min(),
@@ -173,7 +175,7 @@ impl Script {
     }
 
     /// Returns the index of the run at `now`, its start time, and the length of the pause after it.
-    fn turn(&self, begins: Timestamp, now: Timestamp) -> (i64, Timestamp, i64) {
+    fn run_at(&self, begins: Timestamp, now: Timestamp) -> (i64, Timestamp, i64) {
         let Some(ending) = self.ending.filter(|_| self.restarts) else { return (0, begins, 0) };
         let pause = self.pause(0);
         let (first, later) =
@@ -182,18 +184,18 @@ impl Script {
         if age < first {
             return (0, begins, pause);
         }
-        let more = (age - first) / later;
-        (more + 1, after(begins, first + more * later), self.pause(1))
+        let later_runs = (age - first) / later;
+        (later_runs + 1, after(begins, first + later_runs * later), self.pause(1))
     }
 
     /// Returns the length of the pause after a run. If a probe killed the container, its first restart has no backoff.
-    fn pause(&self, turn: i64) -> i64 {
+    fn pause(&self, run_index: i64) -> i64 {
         let killed = self.ending.is_some_and(|ending| ending.killed_by.is_some());
-        if turn == 0 && killed { RESTART } else { BACK_OFF }
+        if run_index == 0 && killed { FIRST_RESTART_DELAY } else { BACK_OFF }
     }
 
     /// Returns the start and end times of the run before the latest.
-    pub(super) fn before(&self, run: &Run) -> Option<(Timestamp, Timestamp)> {
+    pub(super) fn previous_run(&self, run: &Run) -> Option<(Timestamp, Timestamp)> {
         let ending = self.ending.filter(|_| run.restarts > 0)?;
         let ended = after(run.begun, -self.pause(run.restarts - 1));
         Some((after(ended, -ending.after), ended))
@@ -209,22 +211,22 @@ impl Script {
         if run.state == State::Waiting {
             return Vec::new();
         }
-        let whole = self.ending.map_or(i64::MAX, |ending| ending.after);
-        let age = between(run.begun, run.ended.unwrap_or(now)).min(whole);
+        let run_length = self.ending.map_or(i64::MAX, |ending| ending.after);
+        let age = between(run.begun, run.ended.unwrap_or(now)).min(run_length);
         self.failing
             .iter()
             .map(|(kind, probe)| {
                 let this_run = probe.failures(age);
-                let earlier = if run.restarts == 0 { 0 } else { probe.failures(whole) * run.restarts };
+                let earlier = if run.restarts == 0 { 0 } else { probe.failures(run_length) * run.restarts };
                 let killed = self.ending.is_some_and(|ending| ending.killed_by == Some(*kind));
-                let over = i64::from(run.state != State::Running);
+                let ended_runs = i64::from(run.state != State::Running);
                 let next =
                     after(run.begun, probe.first.saturating_add(probe.period.saturating_mul(this_run)));
                 Failures {
                     kind: *kind,
-                    found: probes::words(probe.finds).to_owned(),
+                    found: probes::failure_message(probe.failure_kind).to_owned(),
                     count: earlier + this_run,
-                    kills: if killed { run.restarts + over } else { 0 },
+                    kills: if killed { run.restarts + ended_runs } else { 0 },
                     next: (run.state == State::Running && next > now).then_some(next),
                 }
             })
@@ -280,7 +282,7 @@ mod tests {
             failures.iter().map(|f| (f.kind, f.count, f.kills)).collect::<Vec<_>>(),
             [(ProbeKind::Startup, 2, 0)]
         );
-        assert_eq!(state_at(&script, 4000).state, State::Paused);
+        assert_eq!(state_at(&script, 4000).state, State::AwaitingRestart);
     }
 
     #[test]
@@ -298,10 +300,10 @@ mod tests {
             [
                 (State::Running, true, 0),
                 (State::Running, true, 0),
-                (State::Paused, false, 0),
+                (State::AwaitingRestart, false, 0),
                 (State::Running, true, 1),
-                (State::Paused, false, 1),
-                (State::Paused, false, 1),
+                (State::AwaitingRestart, false, 1),
+                (State::AwaitingRestart, false, 1),
                 (State::Running, true, 2),
             ]
         );
@@ -314,7 +316,7 @@ mod tests {
             [(0, 0), (1, 0), (2, 1), (2, 1), (3, 1), (4, 2)]
         );
         let again = state_at(&script, 24_000);
-        let (begun, ended) = script.before(&again).unwrap();
+        let (begun, ended) = script.previous_run(&again).unwrap();
         assert_eq!((begun.as_millisecond(), ended.as_millisecond()), (8000, 14_000));
     }
 

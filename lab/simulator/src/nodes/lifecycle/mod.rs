@@ -28,7 +28,7 @@ use serde_json::Value;
 use service_lab_apiserver::pod_annotations::{PREFIX, millis};
 
 use self::containers::State;
-use self::pod::Members;
+use self::pod::PodContainers;
 use super::probes;
 use super::probing::Probing;
 use super::simulated_node::SimulatedNode;
@@ -50,7 +50,7 @@ pub(super) struct PodState {
     /// Whether the pod is being deleted and its containers have terminated, so that the object can be removed.
     pub ended: bool,
     /// The occurrences so far that need an Event.
-    pub happened: Vec<PodEvent>,
+    pub pod_events: Vec<PodEvent>,
     /// When the state changes next.
     pub next: Option<Timestamp>,
     /// The running containers and their start times.
@@ -83,49 +83,49 @@ pub(super) fn at(
     probing: Option<&Probing>,
     now: Timestamp,
 ) -> PodState {
-    let members = Members::of(pod, start, probing, now);
+    let pod_containers = PodContainers::of(pod, start, probing, now);
     let end = ends_at(pod);
-    let next = [members.next, end].into_iter().flatten().filter(|next| *next > now).min();
-    let happened = happened(&members, now);
+    let next = [pod_containers.next, end].into_iter().flatten().filter(|next| *next > now).min();
+    let pod_events = collect_events(&pod_containers, now);
     let place = status::Place { simulated, addresses, start };
-    let runs = members.all.iter().filter(|member| member.run.state == State::Running);
-    let running = runs.map(|member| (member.name().to_owned(), member.run.begun)).collect();
+    let runs = pod_containers.all.iter().filter(|container| container.run.state == State::Running);
+    let running = runs.map(|container| (container.name().to_owned(), container.run.begun)).collect();
     PodState {
-        status: status::render(pod, &members, &place, now),
+        status: status::render(pod, &pod_containers, &place, now),
         ended: end.is_some_and(|end| end <= now),
-        happened,
+        pod_events,
         next,
         running,
     }
 }
 
 /// Returns the Events for failed probes, for the kills that they caused, and for a deadline or eviction that terminated the pod.
-fn happened(members: &Members<'_>, now: Timestamp) -> Vec<PodEvent> {
+fn collect_events(pod_containers: &PodContainers<'_>, now: Timestamp) -> Vec<PodEvent> {
     let mut out = Vec::new();
-    for member in &members.all {
-        for failures in member.failures(now) {
-            let path = probes::field_path(member.list, member.name());
+    for container in &pod_containers.all {
+        for failures in container.failures(now) {
+            let path = probes::field_path(container.list, container.name());
             let probe = failures.kind.name().to_lowercase();
             out.push(PodEvent {
                 kind: "Warning",
                 reason: "Unhealthy",
                 message: probes::failed(failures.kind, &failures.found),
-                key: format!("unhealthy.{probe}.{}", member.name()),
+                key: format!("unhealthy.{probe}.{}", container.name()),
                 path: path.clone(),
                 count: failures.count,
             });
-            let restarted = if member.script.restarts { ", will be restarted" } else { "" };
+            let restarted = if container.script.restarts { ", will be restarted" } else { "" };
             out.push(PodEvent {
                 kind: "Normal",
                 reason: "Killing",
-                message: format!("Container {} failed {probe} probe{restarted}", member.name()),
-                key: format!("killing.{probe}.{}", member.name()),
+                message: format!("Container {} failed {probe} probe{restarted}", container.name()),
+                key: format!("killing.{probe}.{}", container.name()),
                 path,
                 count: failures.kills,
             });
         }
     }
-    if let Some((reason, message)) = &members.ended_for {
+    if let Some((reason, message)) = &pod_containers.termination_reason {
         out.push(PodEvent {
             kind: "Warning",
             reason,
@@ -141,13 +141,13 @@ fn happened(members: &Members<'_>, now: Timestamp) -> Vec<PodEvent> {
 
 /// Returns the time at which the containers of a deleted pod finish terminating.
 fn ends_at(pod: &Value) -> Option<Timestamp> {
-    let until: Timestamp = pod.pointer("/metadata/deletionTimestamp")?.as_str()?.parse().ok()?;
+    let grace_period_end: Timestamp = pod.pointer("/metadata/deletionTimestamp")?.as_str()?.parse().ok()?;
     let grace =
         pod.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or_default()
             * 1000;
-    let takes =
+    let shutdown_millis =
         annotation(pod, "ends-after").and_then(millis).or_else(|| shutdown_time(pod)).unwrap_or(ENDS_AFTER);
-    Some(after(until, takes.min(grace) - grace))
+    Some(after(grace_period_end, shutdown_millis.min(grace) - grace))
 }
 
 /// Returns how many milliseconds the slowest container takes to terminate, or `None` if no container's spec specifies a delay.

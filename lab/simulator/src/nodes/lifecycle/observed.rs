@@ -25,7 +25,7 @@ impl Observed {
                 };
                 match stop.resumes {
                     None => return ended,
-                    Some(resumes) if now < resumes => return Run { state: State::Paused, ..ended },
+                    Some(resumes) if now < resumes => return Run { state: State::AwaitingRestart, ..ended },
                     Some(resumes) => Run {
                         state: State::Running,
                         begun: resumes,
@@ -56,13 +56,13 @@ impl Observed {
 
     /// How often each of the container's probes failed.
     pub(super) fn failed(&self) -> Vec<Failures> {
-        let one = |(kind, count, kills, found): &(_, i64, i64, String)| Failures {
+        let to_failures = |(kind, count, kills, found): &(_, i64, i64, String)| Failures {
             kind: *kind,
             found: found.clone(),
             count: *count,
             kills: *kills,
             next: None,
         };
-        self.failures.iter().map(one).collect()
+        self.failures.iter().map(to_failures).collect()
     }
 }

@@ -6,7 +6,7 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::super::probes::KILLED;
+use super::super::probes::KILLED_EXIT_CODE;
 use super::super::probing::{Observed, Probing};
 use super::containers::{Ending, Failures, Run, Script, State};
 use super::{DEADLINE, EVICTED, INIT_DURATION, START_AFTER, after, annotation, between, ends_at, millis};
@@ -24,7 +24,7 @@ pub(super) enum Role {
 
 /// A container and its state at one point in time.
 #[derive(Clone, Debug)]
-pub(super) struct Member<'a> {
+pub(super) struct PodContainer<'a> {
     pub spec: &'a Value,
     /// The list in the pod's spec that contains the container.
     pub list: &'static str,
@@ -37,20 +37,20 @@ pub(super) struct Member<'a> {
     observed: Option<Observed>,
 }
 
-impl Member<'_> {
+impl PodContainer<'_> {
     /// Returns the container's name.
     pub(super) fn name(&self) -> &str {
         name_of(self.spec)
     }
 
     /// Returns the start time, end time and exit code of the run before the latest.
-    pub(super) fn before(&self) -> Option<(Timestamp, Timestamp, i64)> {
+    pub(super) fn previous_run(&self) -> Option<(Timestamp, Timestamp, i64)> {
         match self.observed.as_ref().and_then(|observed| observed.stop) {
             Some(stop) if self.run.state == State::Running => Some((stop.begun, stop.ended, stop.exit_code)),
             Some(_) => None,
             None => {
                 let code = self.script.ending.map_or(0, |ending| ending.exit_code);
-                self.script.before(&self.run).map(|(begun, ended)| (begun, ended, code))
+                self.script.previous_run(&self.run).map(|(begun, ended)| (begun, ended, code))
             }
         }
     }
@@ -80,7 +80,7 @@ fn name_of(container: &Value) -> &str {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PodOutcome {
     /// The pod has not terminated.
-    Open,
+    NotTerminated,
     /// All containers exited with status 0, the last one at this time.
     Succeeded(Timestamp),
     /// A container exited with a non-zero status.
@@ -95,7 +95,7 @@ impl PodOutcome {
     /// Returns the time at which the pod terminated.
     pub(super) fn time(self) -> Option<Timestamp> {
         match self {
-            Self::Open => None,
+            Self::NotTerminated => None,
             Self::Succeeded(time)
             | Self::Failed(time)
             | Self::DeadlineExceeded(time)
@@ -106,113 +106,129 @@ impl PodOutcome {
 
 /// The containers of a pod at one point in time.
 #[derive(Clone, Debug)]
-pub(super) struct Members<'a> {
+pub(super) struct PodContainers<'a> {
     /// Init containers first, as in the spec.
-    pub all: Vec<Member<'a>>,
+    pub all: Vec<PodContainer<'a>>,
     /// When the init containers finish, or `None` if they never will.
     pub initialized: Option<Timestamp>,
     /// Whether and how the pod terminated.
     pub outcome: PodOutcome,
     /// The reason and message, if a deadline or an eviction terminated the pod.
-    pub ended_for: Option<(&'static str, String)>,
+    pub termination_reason: Option<(&'static str, String)>,
     /// When the state of any container changes next.
     pub next: Option<Timestamp>,
 }
 
-impl<'a> Members<'a> {
+impl<'a> PodContainers<'a> {
     /// Returns the containers of a pod whose sandbox was created at `start`. `probing` has the probe results, if the probes really run.
     pub(super) fn of(pod: &'a Value, start: Timestamp, probing: Option<&Probing>, now: Timestamp) -> Self {
-        let mut members = Self::scripted(pod, start, probing, now);
+        let mut pod_containers = Self::scripted(pod, start, probing, now);
         let deadline = pod
             .pointer("/spec/activeDeadlineSeconds")
             .and_then(Value::as_i64)
             .map(|seconds| after(start, seconds.saturating_mul(1000)));
-        let later = |time: &Timestamp| *time <= now && members.outcome.time().is_none_or(|end| *time < end);
-        if let Some(deadline) = deadline.filter(later) {
-            let mut members = Self::scripted(pod, start, probing, deadline);
-            members.outcome = PodOutcome::DeadlineExceeded(deadline);
-            members.ended_for = Some((DEADLINE.0, DEADLINE.1.to_owned()));
-            members.stop(deadline, KILLED);
-            return members;
+        let ends_pod_first =
+            |time: &Timestamp| *time <= now && pod_containers.outcome.time().is_none_or(|end| *time < end);
+        if let Some(deadline) = deadline.filter(ends_pod_first) {
+            let mut pod_containers = Self::scripted(pod, start, probing, deadline);
+            pod_containers.outcome = PodOutcome::DeadlineExceeded(deadline);
+            pod_containers.termination_reason = Some((DEADLINE.0, DEADLINE.1.to_owned()));
+            pod_containers.stop(deadline, KILLED_EXIT_CODE);
+            return pod_containers;
         }
         let eviction = probing.and_then(Probing::eviction);
-        if let Some((time, why)) = eviction.filter(|(time, _)| later(time)) {
-            members.outcome = PodOutcome::Evicted(*time);
-            members.ended_for = Some((EVICTED, why.clone()));
-            members.stop(*time, KILLED);
-            return members;
+        if let Some((time, why)) = eviction.filter(|(time, _)| ends_pod_first(time)) {
+            pod_containers.outcome = PodOutcome::Evicted(*time);
+            pod_containers.termination_reason = Some((EVICTED, why.clone()));
+            pod_containers.stop(*time, KILLED_EXIT_CODE);
+            return pod_containers;
         }
-        if let Some(end) = ends_at(pod).filter(later) {
-            members.outcome = PodOutcome::Succeeded(end);
+        if let Some(end) = ends_at(pod).filter(ends_pod_first) {
+            pod_containers.outcome = PodOutcome::Succeeded(end);
         }
-        if let Some(time) = members.outcome.time() {
-            members.stop(time, 0);
-            return members;
+        if let Some(time) = pod_containers.outcome.time() {
+            pod_containers.stop(time, 0);
+            return pod_containers;
         }
         let flap = annotation(pod, "flap").and_then(millis).map(|time| time.max(1));
-        let flips = flap.and_then(|period| members.flap(period, now));
-        let runs = members.all.iter().filter_map(|member| member.run.next);
-        let failures =
-            members.all.iter().flat_map(|member| member.failures(now)).filter_map(|failures| failures.next);
-        members.next = runs.chain(failures).chain(flips).chain(deadline).filter(|time| *time > now).min();
-        members
+        let next_toggle = flap.and_then(|period| pod_containers.flap(period, now));
+        let runs = pod_containers.all.iter().filter_map(|container| container.run.next);
+        let failures = pod_containers
+            .all
+            .iter()
+            .flat_map(|container| container.failures(now))
+            .filter_map(|failures| failures.next);
+        pod_containers.next =
+            runs.chain(failures).chain(next_toggle).chain(deadline).filter(|time| *time > now).min();
+        pod_containers
     }
 
     /// Returns the containers as their scripts specify, ignoring deadlines, eviction and deletion.
     fn scripted(pod: &'a Value, start: Timestamp, probing: Option<&Probing>, now: Timestamp) -> Self {
-        let plan = Plan { pod, probing, now };
+        let plan = ContainerBuilder { pod, probing, now };
         let (mut all, initialized) = plan.init_containers(start);
         all.extend(plan.main_containers(initialized));
-        let mut members = Self { all, initialized, outcome: PodOutcome::Open, ended_for: None, next: None };
-        members.outcome = members.own_outcome();
-        members
+        let mut pod_containers = Self {
+            all,
+            initialized,
+            outcome: PodOutcome::NotTerminated,
+            termination_reason: None,
+            next: None,
+        };
+        pod_containers.outcome = pod_containers.outcome_from_containers();
+        pod_containers
     }
 
     /// Returns the pod's outcome based only on its containers.
-    fn own_outcome(&self) -> PodOutcome {
-        let ended = |member: &Member<'_>| member.run.ended.filter(|_| member.run.state == State::Ended);
-        let failed_init =
-            self.all.iter().find(|member| member.role == Role::Init && member.exit_code != 0).and_then(ended);
+    fn outcome_from_containers(&self) -> PodOutcome {
+        let ended = |container: &PodContainer<'_>| {
+            container.run.ended.filter(|_| container.run.state == State::Ended)
+        };
+        let failed_init = self
+            .all
+            .iter()
+            .find(|container| container.role == Role::Init && container.exit_code != 0)
+            .and_then(ended);
         if let Some(time) = failed_init {
             return PodOutcome::Failed(time);
         }
-        let mains = || self.all.iter().filter(|member| member.role == Role::Main);
+        let mains = || self.all.iter().filter(|container| container.role == Role::Main);
         let times: Option<Vec<Timestamp>> = mains().map(ended).collect();
         match times.and_then(|times| times.into_iter().max()) {
-            None => PodOutcome::Open,
-            Some(time) if mains().all(|member| member.exit_code == 0) => PodOutcome::Succeeded(time),
+            None => PodOutcome::NotTerminated,
+            Some(time) if mains().all(|container| container.exit_code == 0) => PodOutcome::Succeeded(time),
             Some(time) => PodOutcome::Failed(time),
         }
     }
 
     /// Terminates the containers that are running or waiting to restart.
     fn stop(&mut self, time: Timestamp, exit_code: i64) {
-        for member in &mut self.all {
-            if matches!(member.run.state, State::Running | State::Paused) {
-                if member.run.state == State::Running {
-                    member.exit_code = exit_code;
+        for container in &mut self.all {
+            if matches!(container.run.state, State::Running | State::AwaitingRestart) {
+                if container.run.state == State::Running {
+                    container.exit_code = exit_code;
                 }
-                let ended = member.run.ended.unwrap_or(time);
+                let ended = container.run.ended.unwrap_or(time);
                 let run = Run {
                     state: State::Ended,
                     ended: Some(ended),
                     ready: false,
                     started: false,
-                    ..member.run
+                    ..container.run
                 };
-                member.run = Run { since: time, next: None, ..run };
+                container.run = Run { since: time, next: None, ..run };
             }
         }
     }
 
     /// Returns whether all containers that affect the pod's readiness are ready.
     pub(super) fn ready(&self) -> bool {
-        self.counting().all(|member| member.run.ready)
+        self.readiness_containers().all(|container| container.run.ready)
     }
 
     /// The containers that the pod's readiness depends on.
-    pub(super) fn counting(&self) -> impl Iterator<Item = &Member<'a>> {
-        self.all.iter().filter(|member| member.role != Role::Init)
+    pub(super) fn readiness_containers(&self) -> impl Iterator<Item = &PodContainer<'a>> {
+        self.all.iter().filter(|container| container.role != Role::Init)
     }
 
     /// Toggles the readiness of the main containers periodically, once all are ready. Returns the time of the next change.
@@ -220,31 +236,31 @@ impl<'a> Members<'a> {
         if !self.ready() {
             return None;
         }
-        let first = self.counting().map(|member| member.run.since).max()?;
-        let turn = between(first, now) / period;
-        let since = after(first, turn * period);
-        for member in self.all.iter_mut().filter(|member| member.role == Role::Main && turn > 0) {
-            member.run.ready = turn % 2 == 0;
-            member.run.since = since;
+        let first = self.readiness_containers().map(|container| container.run.since).max()?;
+        let toggles = between(first, now) / period;
+        let since = after(first, toggles * period);
+        for container in self.all.iter_mut().filter(|container| container.role == Role::Main && toggles > 0) {
+            container.run.ready = toggles % 2 == 0;
+            container.run.since = since;
         }
         Some(after(since, period))
     }
 }
 
 /// Builds the script and state of each container in a pod.
-struct Plan<'a, 'b> {
+struct ContainerBuilder<'a, 'b> {
     pod: &'a Value,
     probing: Option<&'b Probing>,
     now: Timestamp,
 }
 
-impl<'a> Plan<'a, '_> {
+impl<'a> ContainerBuilder<'a, '_> {
     fn containers(&self, list: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
         let pod: &'a Value = self.pod;
         pod.get("spec").and_then(|spec| spec.get(list)).and_then(Value::as_array).into_iter().flatten()
     }
 
-    fn member(&self, spec: &'a Value, role: Role, script: Script) -> Member<'a> {
+    fn build_container(&self, spec: &'a Value, role: Role, script: Script) -> PodContainer<'a> {
         let mut run = script.at(self.now);
         let list = if role == Role::Main { "containers" } else { "initContainers" };
         let mut exit_code = script.ending.map_or(0, |ending| ending.exit_code);
@@ -253,7 +269,7 @@ impl<'a> Plan<'a, '_> {
             run = observed.applied(run, self.now);
             exit_code = observed.stop.map_or(exit_code, |stop| stop.exit_code);
         }
-        Member { spec, list, role, script, run, exit_code, observed }
+        PodContainer { spec, list, role, script, run, exit_code, observed }
     }
 
     /// Returns the spec from which a container's probes are simulated. If the probes really run, it returns null, so that no probe is
@@ -263,7 +279,7 @@ impl<'a> Plan<'a, '_> {
     }
 
     /// Returns the init containers, and the time at which the main containers can begin, or `None` if they never can.
-    fn init_containers(&self, start: Timestamp) -> (Vec<Member<'a>>, Option<Timestamp>) {
+    fn init_containers(&self, start: Timestamp) -> (Vec<PodContainer<'a>>, Option<Timestamp>) {
         let duration = |name: &str| annotation(self.pod, name).and_then(millis);
         let takes = duration("init-takes").unwrap_or(INIT_DURATION);
         let fails = annotation(self.pod, "init-fails") == Some("true");
@@ -274,7 +290,7 @@ impl<'a> Plan<'a, '_> {
             if spec["restartPolicy"] == "Always" {
                 let script = Script::of(self.simulated_probe_spec(spec), begins, None, true);
                 let started = script.started_after;
-                out.push(self.member(spec, Role::Sidecar, script));
+                out.push(self.build_container(spec, Role::Sidecar, script));
                 begins = begins.and_then(|time| Some(after(time, started?)));
             } else {
                 let ending = Ending { after: takes, exit_code: fails.into(), killed_by: None };
@@ -284,14 +300,14 @@ impl<'a> Plan<'a, '_> {
                     Some(ending),
                     fails && policy != "Never",
                 );
-                out.push(self.member(spec, Role::Init, script));
+                out.push(self.build_container(spec, Role::Init, script));
                 begins = begins.filter(|_| !fails).map(|time| after(time, takes));
             }
         }
         (out, begins)
     }
 
-    fn main_containers(&self, begins: Option<Timestamp>) -> Vec<Member<'a>> {
+    fn main_containers(&self, begins: Option<Timestamp>) -> Vec<PodContainer<'a>> {
         let duration = |name: &str| annotation(self.pod, name).and_then(millis);
         let ending = |time: i64, exit_code| Ending { after: time.max(1), exit_code, killed_by: None };
         let ends = duration("fail")
@@ -300,13 +316,13 @@ impl<'a> Plan<'a, '_> {
         let policy = self.pod.pointer("/spec/restartPolicy").and_then(Value::as_str).unwrap_or("Always");
         let never = annotation(self.pod, "never-ready") == Some("true");
         let delay = duration("ready-after").unwrap_or_default();
-        let member = |spec| {
+        let build = |spec| {
             let mut script = Script::of(self.simulated_probe_spec(spec), begins, ends, true);
             let failing = script.ending.is_some_and(|ending| ending.exit_code != 0);
             script.restarts = policy == "Always" || (policy == "OnFailure" && failing);
             script.ready_after = script.ready_after.filter(|_| !never).map(|time| time.saturating_add(delay));
-            self.member(spec, Role::Main, script)
+            self.build_container(spec, Role::Main, script)
         };
-        self.containers("containers").map(member).collect()
+        self.containers("containers").map(build).collect()
     }
 }

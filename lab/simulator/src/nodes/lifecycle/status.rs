@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::super::probes::BACK_OFF;
 use super::super::simulated_node::SimulatedNode;
 use super::containers::State;
-use super::pod::{Member, Members, PodOutcome, Role};
+use super::pod::{PodContainer, PodContainers, PodOutcome, Role};
 use super::time;
 
 /// Where a pod runs.
@@ -20,20 +20,25 @@ pub(super) struct Place<'a> {
 }
 
 /// The kubelet's part of the status.
-pub(super) fn render(pod: &Value, members: &Members<'_>, place: &Place<'_>, now: Timestamp) -> Value {
+pub(super) fn render(
+    pod: &Value,
+    pod_containers: &PodContainers<'_>,
+    place: &Place<'_>,
+    now: Timestamp,
+) -> Value {
     let host = &place.simulated.addresses;
     let listed =
         |addresses: &[IpAddr]| -> Value { addresses.iter().map(|address| json!({"ip": address})).collect() };
     let statuses = |init: bool| -> Vec<Value> {
-        let all = members.all.iter().filter(|member| (member.role != Role::Main) == init);
-        all.map(|member| container_status(pod, members, member, now)).collect()
+        let all = pod_containers.all.iter().filter(|container| (container.role != Role::Main) == init);
+        all.map(|container| container_status(pod, pod_containers, container, now)).collect()
     };
     let mut status = json!({
-        "phase": phase(members, now),
+        "phase": phase(pod_containers, now),
         "startTime": time(place.start),
         "hostIP": host.first(), "hostIPs": listed(host),
         "podIP": place.addresses.first(), "podIPs": listed(place.addresses),
-        "conditions": conditions(pod, members, place, now),
+        "conditions": conditions(pod, pod_containers, place, now),
         "containerStatuses": statuses(false),
     });
     let init = statuses(true);
@@ -43,23 +48,23 @@ pub(super) fn render(pod: &Value, members: &Members<'_>, place: &Place<'_>, now:
     if let Some(containers) = pod["spec"]["ephemeralContainers"].as_array().filter(|all| !all.is_empty()) {
         status["ephemeralContainerStatuses"] = containers.iter().map(ephemeral_status).collect();
     }
-    if let Some((reason, message)) = &members.ended_for {
+    if let Some((reason, message)) = &pod_containers.termination_reason {
         (status["reason"], status["message"]) = (json!(reason), json!(message));
     }
     status
 }
 
-fn phase(members: &Members<'_>, now: Timestamp) -> &'static str {
-    match members.outcome {
+fn phase(pod_containers: &PodContainers<'_>, now: Timestamp) -> &'static str {
+    match pod_containers.outcome {
         PodOutcome::Succeeded(_) => "Succeeded",
         PodOutcome::Failed(_) | PodOutcome::DeadlineExceeded(_) | PodOutcome::Evicted(_) => "Failed",
-        PodOutcome::Open if is_initialized(members, now) => "Running",
-        PodOutcome::Open => "Pending",
+        PodOutcome::NotTerminated if is_initialized(pod_containers, now) => "Running",
+        PodOutcome::NotTerminated => "Pending",
     }
 }
 
-fn is_initialized(members: &Members<'_>, now: Timestamp) -> bool {
-    members.initialized.is_some_and(|time| time <= now)
+fn is_initialized(pod_containers: &PodContainers<'_>, now: Timestamp) -> bool {
+    pod_containers.initialized.is_some_and(|time| time <= now)
 }
 
 /// The reason and message of a condition that is `False`.
@@ -68,35 +73,46 @@ struct FalseReason {
     message: Option<String>,
 }
 
-fn conditions(pod: &Value, members: &Members<'_>, place: &Place<'_>, now: Timestamp) -> Vec<Value> {
-    let ended = match members.outcome {
-        PodOutcome::Open => None,
+fn conditions(
+    pod: &Value,
+    pod_containers: &PodContainers<'_>,
+    place: &Place<'_>,
+    now: Timestamp,
+) -> Vec<Value> {
+    let ended = match pod_containers.outcome {
+        PodOutcome::NotTerminated => None,
         PodOutcome::Succeeded(_) => Some("PodCompleted"),
         _ => Some("PodFailed"),
     };
-    let unready = members.counting().filter(|member| !member.run.ready);
-    let since = match members.outcome.time() {
+    let unready = pod_containers.readiness_containers().filter(|container| !container.run.ready);
+    let since = match pod_containers.outcome.time() {
         Some(time) => time,
-        None if members.ready() => members.counting().map(|member| member.run.since).max().unwrap_or(now),
-        None => unready.map(|member| member.run.since).min().unwrap_or(now),
+        None if pod_containers.ready() => {
+            pod_containers.readiness_containers().map(|container| container.run.since).max().unwrap_or(now)
+        }
+        None => unready.map(|container| container.run.since).min().unwrap_or(now),
     };
-    let containers = match ended {
+    let containers_reason = match ended {
         Some(reason) => Some(FalseReason { reason, message: None }),
-        None if members.ready() => None,
-        None => Some(FalseReason { reason: "ContainersNotReady", message: Some(unready_message(members)) }),
+        None if pod_containers.ready() => None,
+        None => {
+            Some(FalseReason { reason: "ContainersNotReady", message: Some(unready_message(pod_containers)) })
+        }
     };
     let gates = unmet_gates(pod);
-    let gated = containers.is_none() && !gates.is_empty();
+    let gated = containers_reason.is_none() && !gates.is_empty();
     let ready = if gated {
         Some(FalseReason { reason: "ReadinessGatesNotReady", message: Some(gates.join(", ")) })
     } else {
         None
     };
     let has_gates = pod.pointer("/spec/readinessGates").is_some_and(Value::is_array);
-    let ready_since = if has_gates && containers.is_none() { now } else { since };
-    let initialized = initialized(members, now, ended);
-    let init_since =
-        members.initialized.filter(|time| *time <= now && members.has_init()).unwrap_or(place.start);
+    let ready_since = if has_gates && containers_reason.is_none() { now } else { since };
+    let initialized = initialized(pod_containers, now, ended);
+    let init_since = pod_containers
+        .initialized
+        .filter(|time| *time <= now && pod_containers.has_init())
+        .unwrap_or(place.start);
     let mut all = vec![
         condition(
             "PodReadyToStartContainers",
@@ -104,48 +120,59 @@ fn conditions(pod: &Value, members: &Members<'_>, place: &Place<'_>, now: Timest
             place.start,
         ),
         condition("Initialized", initialized.as_ref(), init_since),
-        condition("Ready", containers.as_ref().or(ready.as_ref()), ready_since),
-        condition("ContainersReady", containers.as_ref(), since),
+        condition("Ready", containers_reason.as_ref().or(ready.as_ref()), ready_since),
+        condition("ContainersReady", containers_reason.as_ref(), since),
     ];
-    if let (PodOutcome::Evicted(at), Some((_, why))) = (members.outcome, &members.ended_for) {
+    if let (PodOutcome::Evicted(at), Some((_, why))) =
+        (pod_containers.outcome, &pod_containers.termination_reason)
+    {
         all.push(json!({"type": "DisruptionTarget", "status": "True", "lastProbeTime": null, "lastTransitionTime": time(at),
             "reason": "TerminationByKubelet", "message": why}));
     }
     all
 }
 
-fn condition(kind: &str, fault: Option<&FalseReason>, since: Timestamp) -> Value {
+fn condition(kind: &str, false_reason: Option<&FalseReason>, since: Timestamp) -> Value {
     let mut out = json!({
-        "type": kind, "status": if fault.is_none() { "True" } else { "False" }, "lastProbeTime": null,
+        "type": kind, "status": if false_reason.is_none() { "True" } else { "False" }, "lastProbeTime": null,
         "lastTransitionTime": time(since),
     });
-    if let Some(fault) = fault {
-        if !fault.reason.is_empty() {
-            out["reason"] = json!(fault.reason);
+    if let Some(false_reason) = false_reason {
+        if !false_reason.reason.is_empty() {
+            out["reason"] = json!(false_reason.reason);
         }
-        if let Some(message) = &fault.message {
+        if let Some(message) = &false_reason.message {
             out["message"] = json!(message);
         }
     }
     out
 }
 
-fn unready_message(members: &Members<'_>) -> String {
-    let names: Vec<&str> = members.counting().filter(|member| !member.run.ready).map(Member::name).collect();
+fn unready_message(pod_containers: &PodContainers<'_>) -> String {
+    let names: Vec<&str> = pod_containers
+        .readiness_containers()
+        .filter(|container| !container.run.ready)
+        .map(PodContainer::name)
+        .collect();
     format!("containers with unready status: [{}]", names.join(" "))
 }
 
 /// Returns the reason why the pod is not initialized, or `None` if it is.
-fn initialized(members: &Members<'_>, now: Timestamp, ended: Option<&'static str>) -> Option<FalseReason> {
-    if is_initialized(members, now) || !members.has_init() {
+fn initialized(
+    pod_containers: &PodContainers<'_>,
+    now: Timestamp,
+    ended: Option<&'static str>,
+) -> Option<FalseReason> {
+    if is_initialized(pod_containers, now) || !pod_containers.has_init() {
         return None;
     }
-    let done = |member: &&Member<'_>| match member.role {
-        Role::Init => member.run.state == State::Ended && member.exit_code == 0,
-        Role::Sidecar => member.run.started,
+    let done = |container: &&PodContainer<'_>| match container.role {
+        Role::Init => container.run.state == State::Ended && container.exit_code == 0,
+        Role::Sidecar => container.run.started,
         Role::Main => true,
     };
-    let names: Vec<&str> = members.all.iter().filter(|member| !done(member)).map(Member::name).collect();
+    let names: Vec<&str> =
+        pod_containers.all.iter().filter(|container| !done(container)).map(PodContainer::name).collect();
     let message = format!("containers with incomplete status: [{}]", names.join(" "));
     Some(FalseReason { reason: ended.unwrap_or("ContainersNotInitialized"), message: Some(message) })
 }
@@ -168,46 +195,52 @@ fn unmet_gates(pod: &Value) -> Vec<String> {
     gates.into_iter().flatten().filter_map(unmet).collect()
 }
 
-fn container_status(pod: &Value, members: &Members<'_>, member: &Member<'_>, now: Timestamp) -> Value {
+fn container_status(
+    pod: &Value,
+    pod_containers: &PodContainers<'_>,
+    container: &PodContainer<'_>,
+    now: Timestamp,
+) -> Value {
     let uid = pod.pointer("/metadata/uid").and_then(Value::as_str).unwrap_or_default();
-    let run = &member.run;
+    let run = &container.run;
     let ended = |begun: Timestamp, at: Timestamp, code: i64| {
         let reason = if code == 0 { "Completed" } else { "Error" };
         json!({"terminated": {
             "exitCode": code, "reason": reason, "startedAt": time(begun), "finishedAt": time(at),
         }})
     };
-    let this = |run: &super::containers::Run| ended(run.begun, run.ended.unwrap_or(now), member.exit_code);
+    let latest_termination =
+        |run: &super::containers::Run| ended(run.begun, run.ended.unwrap_or(now), container.exit_code);
     let state = match run.state {
-        State::Waiting if members.has_init() => json!({"waiting": {"reason": "PodInitializing"}}),
+        State::Waiting if pod_containers.has_init() => json!({"waiting": {"reason": "PodInitializing"}}),
         State::Waiting => json!({"waiting": {"reason": "ContainerCreating"}}),
         State::Running => json!({"running": {"startedAt": time(run.begun)}}),
-        State::Paused if member.backs_off() => json!({"waiting": {"reason": "CrashLoopBackOff",
+        State::AwaitingRestart if container.backs_off() => json!({"waiting": {"reason": "CrashLoopBackOff",
             "message": format!("back-off {}s restarting failed container", BACK_OFF / 1000)}}),
-        State::Paused | State::Ended => this(run),
+        State::AwaitingRestart | State::Ended => latest_termination(run),
     };
-    let last = match (run.state, member.before()) {
-        (State::Paused, _) if member.backs_off() => this(run),
+    let last = match (run.state, container.previous_run()) {
+        (State::AwaitingRestart, _) if container.backs_off() => latest_termination(run),
         (State::Waiting, _) | (_, None) => json!({}),
         (_, Some((begun, at, code))) => ended(begun, at, code),
     };
     // An init container that has completed counts as ready.
-    let done = member.role == Role::Init && run.state == State::Ended && member.exit_code == 0;
+    let done = container.role == Role::Init && run.state == State::Ended && container.exit_code == 0;
     let mut out = json!({
-        "name": member.spec.get("name"), "image": member.spec.get("image"), "imageID": "",
-        "ready": run.ready && member.role != Role::Init || done, "restartCount": run.restarts,
-        "started": run.started && member.role != Role::Init, "state": state, "lastState": last,
+        "name": container.spec.get("name"), "image": container.spec.get("image"), "imageID": "",
+        "ready": run.ready && container.role != Role::Init || done, "restartCount": run.restarts,
+        "started": run.started && container.role != Role::Init, "state": state, "lastState": last,
     });
     if run.state != State::Waiting {
-        out["containerID"] = json!(format!("simulated://{uid}/{}", member.name()));
+        out["containerID"] = json!(format!("simulated://{uid}/{}", container.name()));
     }
     out
 }
 
-impl Members<'_> {
+impl PodContainers<'_> {
     /// Returns whether the pod has init containers.
     fn has_init(&self) -> bool {
-        self.all.iter().any(|member| member.role != Role::Main)
+        self.all.iter().any(|container| container.role != Role::Main)
     }
 }
 

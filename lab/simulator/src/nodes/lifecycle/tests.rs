@@ -63,7 +63,7 @@ fn annotations_and_probes_delay_readiness(
 }
 
 fn counts(pod_state: &PodState) -> Vec<(&str, i64)> {
-    pod_state.happened.iter().map(|event| (event.key.as_str(), event.count)).collect()
+    pod_state.pod_events.iter().map(|event| (event.key.as_str(), event.count)).collect()
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn the_failures_of_a_probe_are_counted() {
         let expected = if count == 0 { vec![] } else { vec![("unhealthy.readiness.c", count)] };
         assert_eq!((counts(&pod_state), next(&pod_state)), (expected, Some(wake)));
     }
-    let event = &state_at(&pod, 2000).happened[0];
+    let event = &state_at(&pod, 2000).pod_events[0];
     assert_eq!(event.message, "Readiness probe failed: HTTP probe failed with statuscode: 404");
     assert_eq!(event.path, json!("spec.containers{c}"));
 }
@@ -142,7 +142,7 @@ fn an_unready_sidecar_makes_the_pod_unready() {
     let proxy = &pod_state.status["initContainerStatuses"][0];
     assert_eq!((&proxy["started"], &proxy["ready"]), (&json!(true), &json!(false)));
     assert_eq!(pod_state.status["containerStatuses"][0]["ready"], json!(true));
-    assert_eq!(pod_state.happened[0].path, json!("spec.initContainers{proxy}"));
+    assert_eq!(pod_state.pod_events[0].path, json!("spec.initContainers{proxy}"));
 }
 
 #[test]
@@ -170,7 +170,10 @@ fn a_container_that_never_starts_is_not_ready() {
     let status = &pod_state.status["containerStatuses"][0];
     assert_eq!((&status["started"], &status["ready"]), (&json!(false), &json!(false)));
     assert_eq!(condition(&pod_state, "Ready").1, "ContainersNotReady");
-    assert_eq!(pod_state.happened[0].message, "Startup probe failed: HTTP probe failed with statuscode: 404");
+    assert_eq!(
+        pod_state.pod_events[0].message,
+        "Startup probe failed: HTTP probe failed with statuscode: 404"
+    );
     assert_eq!(counts(&pod_state), [("unhealthy.startup.c", 4)]);
 }
 
@@ -188,7 +191,7 @@ fn a_liveness_probe_that_fails_restarts_its_container() {
     assert_eq!(status[0]["state"]["terminated"]["exitCode"], json!(137));
     assert_eq!((&status[0]["ready"], &status[1]["ready"]), (&json!(false), &json!(true)));
     assert_eq!(counts(&killed), [("unhealthy.liveness.c", 3), ("killing.liveness.c", 1)]);
-    assert_eq!(killed.happened[1].message, "Container c failed liveness probe, will be restarted");
+    assert_eq!(killed.pod_events[1].message, "Container c failed liveness probe, will be restarted");
     let again = state_at(&pod, 5000);
     assert!(ready(&again));
     let status = &again.status["containerStatuses"];
@@ -247,7 +250,7 @@ fn an_evicted_pod_fails_with_the_first_eviction_message() {
     );
     assert_eq!(status["containerStatuses"][0]["state"]["terminated"]["exitCode"], json!(137));
     assert_eq!(status["conditions"][4]["type"], json!("DisruptionTarget"));
-    assert_eq!((evicted.happened[0].reason, evicted.running.len()), ("Evicted", 0));
+    assert_eq!((evicted.pod_events[0].reason, evicted.running.len()), ("Evicted", 0));
 }
 
 #[test]
@@ -264,7 +267,7 @@ fn a_pod_fails_at_its_active_deadline() {
         ended.status["containerStatuses"][0]["state"]["terminated"]["finishedAt"],
         json!("1970-01-01T00:00:03Z")
     );
-    assert_eq!(ended.happened[0].reason, "DeadlineExceeded");
+    assert_eq!(ended.pod_events[0].reason, "DeadlineExceeded");
     let mut done = pod.clone();
     done["spec"]["restartPolicy"] = json!("Never");
     done["metadata"]["annotations"] = json!({"lab.service-controller-manager.io/complete": "1s"});
@@ -311,7 +314,7 @@ fn a_failed_container_follows_the_restart_policy() {
 }
 
 #[test]
-fn a_pod_completes() {
+fn a_pod_succeeds_when_its_containers_exit_with_status_0() {
     let mut pod = pod(&[("complete", "3s")], json!({}));
     pod["spec"]["restartPolicy"] = json!("OnFailure");
     let done = state_at(&pod, 4000);
@@ -393,7 +396,7 @@ fn real_probe_results_override_the_simulation() {
     let killed = state_at(&probing, 2000);
     let status = &killed.status["containerStatuses"][0];
     assert_eq!((ready(&killed), &status["state"]["terminated"]["exitCode"]), (false, &json!(137)));
-    assert_eq!(killed.happened[0].message, "Liveness probe failed: refused");
+    assert_eq!(killed.pod_events[0].message, "Liveness probe failed: refused");
     assert_eq!(counts(&killed), [("unhealthy.liveness.c", 1), ("killing.liveness.c", 1)]);
     let again = state_at(&probing, 3000);
     let status = &again.status["containerStatuses"][0];

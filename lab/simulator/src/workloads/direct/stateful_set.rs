@@ -82,15 +82,15 @@ fn add_pod(plan: &mut Plan<'_>, set: &Value, ordinal: usize, revision: &str) {
 }
 
 fn status(set: &Value, pods: &BTreeMap<usize, &Value>, revision: &str) -> Value {
-    let at =
+    let count_at_revision =
         |revision: &str| pods.values().filter(|pod| is_active(pod) && has_revision(pod, revision)).count();
     let ready = pods.values().filter(|pod| is_available(pod)).count();
-    let rolled_out = at(revision) == pods.len() && ready == count(&set["spec"]["replicas"]);
+    let rolled_out = count_at_revision(revision) == pods.len() && ready == count(&set["spec"]["replicas"]);
     let current = set["status"]["currentRevision"].as_str().filter(|_| !rolled_out).unwrap_or(revision);
     json!({
         "observedGeneration": set["metadata"]["generation"],
         "replicas": pods.len(), "readyReplicas": ready, "availableReplicas": ready,
-        "currentRevision": current, "currentReplicas": at(current),
-        "updateRevision": revision, "updatedReplicas": at(revision),
+        "currentRevision": current, "currentReplicas": count_at_revision(current),
+        "updateRevision": revision, "updatedReplicas": count_at_revision(revision),
     })
 }
