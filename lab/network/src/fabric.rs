@@ -105,8 +105,8 @@ impl Fabric {
         }
         let first = settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
         for range in &settings.service_ranges {
-            if let Some(gateway) = first.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
-                self.machine.route(*range, bridge, Some(*gateway)).await?;
+            if let Some(next_hop) = first.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
+                self.machine.route(*range, bridge, Some(*next_hop)).await?;
             }
         }
         Ok(())
@@ -211,15 +211,15 @@ impl Fabric {
 /// Adds routes to a node's pod ranges through the node's address.
 async fn add_pod_routes(links: &Links, link: u32, node: &NodePlace) -> Result<(), NetworkError> {
     for range in &node.pod_ranges {
-        if let Some(gateway) = node.addresses.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
-            links.route(*range, link, Some(*gateway)).await?;
+        if let Some(next_hop) = node.addresses.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
+            links.route(*range, link, Some(*next_hop)).await?;
         }
     }
     Ok(())
 }
 
-fn default_route(address: IpAddr) -> IpNet {
-    match address {
+fn default_route(same_family_ip: IpAddr) -> IpNet {
+    match same_family_ip {
         IpAddr::V4(_) => IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0)),
         IpAddr::V6(_) => IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::UNSPECIFIED, 0)),
     }

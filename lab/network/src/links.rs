@@ -114,20 +114,20 @@ impl Links {
         request.execute().await.map_err(failed(format!("address {ip}/{bits}")))
     }
 
-    /// Adds a route to a network, either directly over a link or through `gateway`.
+    /// Adds a route to a network, either directly over a link or through the gateway `next_hop`.
     pub(crate) async fn route(
         &self,
         to: IpNet,
         link: u32,
-        gateway: Option<IpAddr>,
+        next_hop: Option<IpAddr>,
     ) -> Result<(), NetworkError> {
         let family_error = |_| NetworkError::Family(to.network());
         let mut route = RouteMessageBuilder::<IpAddr>::new()
             .output_interface(link)
             .destination_prefix(to.network(), to.prefix_len())
             .map_err(family_error)?;
-        match gateway {
-            Some(gateway) => route = route.gateway(gateway).map_err(family_error)?,
+        match next_hop {
+            Some(next_hop) => route = route.gateway(next_hop).map_err(family_error)?,
             // The kernel looks up gateways among the routes with link scope.
             None => route = route.scope(RouteScope::Link),
         }

@@ -66,8 +66,8 @@ impl Pods {
         } else if let Some(socket) = probe.get("tcpSocket") {
             let to = address(&route, socket, container)?;
             dial(&route.node, to, time_limit).await.map(|_| ())
-        } else if let Some(handler) = probe.get("grpc") {
-            grpc(&route, handler, time_limit).await
+        } else if let Some(grpc_action) = probe.get("grpc") {
+            grpc(&route, grpc_action, time_limit).await
         } else {
             Err("missing probe handler".to_owned())
         }
@@ -152,10 +152,10 @@ async fn http(
 }
 
 /// Runs a probe with the gRPC health checking protocol.
-async fn grpc(route: &ProbeRoute, handler: &Value, time_limit: Duration) -> Result<(), String> {
-    let port = handler.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
+async fn grpc(route: &ProbeRoute, grpc_action: &Value, time_limit: Duration) -> Result<(), String> {
+    let port = grpc_action.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
     let to = SocketAddr::new(route.ip, port.unwrap_or_default());
-    let service = handler.get("service").and_then(Value::as_str).unwrap_or_default();
+    let service = grpc_action.get("service").and_then(Value::as_str).unwrap_or_default();
     let timeout_error = |_| {
         format!(
             "timeout: failed to connect service {:?} within {}s: context deadline exceeded",

@@ -135,10 +135,8 @@ fn object(rng: &mut StdRng) -> String {
         4 => format!("{{\"containers\":[{{\"name\":\"{huge}\",\"env\":{}}}]}}", long_list_or_map(rng)),
         _ => nested(rng),
     };
-    let top_level_field = pick(rng, &["spec", "metadata", "data", "endpoints", "status"]);
-    format!(
-        r#"{{"apiVersion":"{version}","kind":"{kind}","metadata":{{"name":"a"}},"{top_level_field}":{inner}}}"#
-    )
+    let place = pick(rng, &["spec", "metadata", "data", "endpoints", "status"]);
+    format!(r#"{{"apiVersion":"{version}","kind":"{kind}","metadata":{{"name":"a"}},"{place}":{inner}}}"#)
 }
 
 fn nested(rng: &mut StdRng) -> String {

@@ -71,10 +71,10 @@ impl PatchError {
 #[derive(Debug, Default)]
 pub(super) struct Identities {
     /// The identities of the live items.
-    pub(super) live: Vec<String>,
+    pub(super) live_ids: Vec<String>,
     /// The identities of the patch's items, in order. A delete directive may have several identities, because it may match several live
     /// items.
-    pub(super) patch: Vec<Vec<String>>,
+    pub(super) patch_ids: Vec<Vec<String>>,
     /// The identities of the items of the `$setElementOrder` list.
     pub(super) order: Vec<String>,
 }

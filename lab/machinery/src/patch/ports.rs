@@ -256,7 +256,7 @@ pub(super) fn resolve(
     }
     let entries_for = |number: &Value| numbers.get(&number.to_string());
     let mut out = Identities {
-        live: live_ports
+        live_ids: live_ports
             .iter()
             .map(|item| item.get(key).map(|number| identity(number, protocol(item))).unwrap_or_default())
             .collect(),
@@ -265,13 +265,13 @@ pub(super) fn resolve(
     let mut added: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for item in patch_entries {
         if is_replace(item) {
-            out.patch.push(Vec::new());
+            out.patch_ids.push(Vec::new());
             continue;
         }
         let number = number_of(item)?;
         let Some(same_number) = entries_for(&number) else { continue };
         if is_delete(item) {
-            out.patch.push(same_number.deleted_identities(&number, item));
+            out.patch_ids.push(same_number.deleted_identities(&number, item));
             continue;
         }
         let added = added.entry(number.to_string()).or_default();
@@ -282,14 +282,14 @@ pub(super) fn resolve(
             _ => same_number.changed_identity(&number, item, added.len()),
         };
         // A duplicate port stays a separate entry, so that validation rejects it. Merging the duplicates would silently lose one of them.
-        let is_duplicate = added.contains(&id) || same_number.only_adds_ports() && out.live.contains(&id);
+        let is_duplicate = added.contains(&id) || same_number.only_adds_ports() && out.live_ids.contains(&id);
         if same_number.adds_second_protocol() {
             id = same_number.second_protocol_identity(&number, added.len());
         } else if key == NUMBER && is_duplicate {
             id = format!("{id} {}", added.len());
         }
         added.push(id.clone());
-        out.patch.push(vec![id]);
+        out.patch_ids.push(vec![id]);
     }
     out.order = order_of(key, order.unwrap_or_default(), &numbers, &added);
     Ok(out)
@@ -302,10 +302,10 @@ impl NumberEntries<'_> {
             self.live_ports.len() <= 1 && self.entries.len() <= 1 && self.order_count.is_none_or(|n| n <= 1);
         // Without an order list, an entry with an existing number but a different name and protocol is a second port.
         let second = self.order_count.is_none()
-            && self.live_ports.first().is_some_and(|live| {
-                protocol(live) != protocol(entry)
+            && self.live_ports.first().is_some_and(|live_port| {
+                protocol(live_port) != protocol(entry)
                     && entry.get(PROTOCOL).is_some()
-                    && entry.get("name").is_some_and(|name| live.get("name") != Some(name))
+                    && entry.get("name").is_some_and(|name| live_port.get("name") != Some(name))
             });
         single && !second
     }
@@ -320,18 +320,18 @@ impl NumberEntries<'_> {
     /// the live port into the new port, and the second adds a copy of the live port.
     fn adds_second_protocol(&self) -> bool {
         match (self.live_ports.as_slice(), self.entries.as_slice(), self.computed_order_count()) {
-            ([live], [new_port, live_copy], Some(2)) => {
+            ([live_port], [new_port, live_copy], Some(2)) => {
                 new_port.get(PROTOCOL).is_some()
-                    && protocol(new_port) != protocol(live)
-                    && protocol(live_copy) == protocol(live)
+                    && protocol(new_port) != protocol(live_port)
+                    && protocol(live_copy) == protocol(live_port)
             }
             _ => false,
         }
     }
 
     fn second_protocol_identity(&self, number: &Value, position: usize) -> String {
-        let live = self.live_ports.first().map(|live| identity(number, protocol(live))).unwrap_or_default();
-        if position == 0 { live } else { format!("{live} like") }
+        let ours = self.live_ports.first().map(|ours| identity(number, protocol(ours))).unwrap_or_default();
+        if position == 0 { ours } else { format!("{ours} like") }
     }
 
     /// Returns whether every patch entry adds a port. That is the case if the order list has one item for each live port and one for each
@@ -354,16 +354,16 @@ impl NumberEntries<'_> {
         if !changes || !self.entries_omit_protocol() {
             return Vec::new();
         }
-        let could_be_changed = |live: &&&Value| {
+        let could_be_changed = |live_port: &&&Value| {
             let mut fields = entry.as_object().into_iter().flatten().filter(|(field, _)| *field != key);
             fields.all(|(field, value)| {
-                live.get(field) != Some(value) && (!value.is_null() || live.get(field).is_some())
+                live_port.get(field) != Some(value) && (!value.is_null() || live_port.get(field).is_some())
             })
         };
         self.live_ports
             .iter()
             .filter(could_be_changed)
-            .map(|live| identity(&live[key], protocol(live)))
+            .map(|live_port| identity(&live_port[key], protocol(live_port)))
             .collect()
     }
 
@@ -379,7 +379,9 @@ impl NumberEntries<'_> {
         let position =
             if is_reversed { self.live_ports.len().saturating_sub(position + 1) } else { position };
         match self.live_ports.get(if by_position { position } else { 0 }) {
-            Some(live) if by_position || self.is_unique_number(entry) => identity(number, protocol(live)),
+            Some(live_port) if by_position || self.is_unique_number(entry) => {
+                identity(number, protocol(live_port))
+            }
             _ => identity(number, protocol(entry)),
         }
     }
@@ -391,16 +393,17 @@ impl NumberEntries<'_> {
         }
         // The order list shows how many ports stay. A patch that a client computed keeps the ports whose protocol one of its entries names.
         // If more ports must stay, the last of the remaining live ports are kept.
-        let protocol_in_patch =
-            |live: &&&Value| self.entries.iter().any(|entry| entry.get(PROTOCOL) == live.get(PROTOCOL));
+        let protocol_in_patch = |live_port: &&&Value| {
+            self.entries.iter().any(|entry| entry.get(PROTOCOL) == live_port.get(PROTOCOL))
+        };
         let keep_count = self.order_count.unwrap_or_default().saturating_sub(self.entries.len());
         let mut removed: Vec<&&Value> = self
             .live_ports
             .iter()
-            .filter(|live| self.order_count.is_none() || !protocol_in_patch(live))
+            .filter(|live_port| self.order_count.is_none() || !protocol_in_patch(live_port))
             .collect();
         removed.truncate(removed.len().saturating_sub(keep_count));
-        removed.into_iter().map(|live| identity(number, protocol(live))).collect()
+        removed.into_iter().map(|live_port| identity(number, protocol(live_port))).collect()
     }
 }
 
@@ -430,7 +433,7 @@ fn order_of(
             let queue = queues.entry(number.to_string()).or_insert_with(|| {
                 let same_number = numbers.get(&number.to_string());
                 let live_ports = same_number.map(|a| a.live_ports.as_slice()).unwrap_or_default();
-                let known = live_ports.iter().map(|port| identity(number, protocol(port)));
+                let known = live_ports.iter().map(|live_port| identity(number, protocol(live_port)));
                 let added = added.get(&number.to_string()).cloned().unwrap_or_default();
                 let mut ids: Vec<String> = Vec::new();
                 for id in known.chain(added) {

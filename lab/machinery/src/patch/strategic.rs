@@ -303,11 +303,11 @@ fn by_key(
     let id = |item: &Value| item.get(key).map(ToString::to_string).ok_or_else(|| no_key(item, key));
     Ok(Identities {
         // Live items without the key match nothing.
-        live: live_items
+        live_ids: live_items
             .iter()
             .map(|item| item.get(key).map(ToString::to_string).unwrap_or_default())
             .collect(),
-        patch: patch_items
+        patch_ids: patch_items
             .iter()
             .map(|item| if is_replace(item) { Ok(Vec::new()) } else { id(item).map(|id| vec![id]) })
             .collect::<Result<_, _>>()?,
@@ -322,9 +322,9 @@ fn merge_items(
     order: Option<&[Value]>,
     ids: Identities,
 ) -> Result<Vec<Value>, PatchError> {
-    let server_order = ids.live.clone();
+    let server_order = ids.live_ids.clone();
     let mut items: Vec<Option<Item>> =
-        ids.live.into_iter().zip(live_items).map(|(id, value)| Some(Item { id, value })).collect();
+        ids.live_ids.into_iter().zip(live_items).map(|(id, value)| Some(Item { id, value })).collect();
     let mut position: HashMap<String, usize> = HashMap::new();
     for (at, item) in items.iter().enumerate() {
         if let Some(item) = item {
@@ -334,7 +334,7 @@ fn merge_items(
     let mut to_merge: Vec<(String, Map<String, Value>)> = Vec::new();
     let mut deleted: HashSet<String> = HashSet::new();
     let mut replaced = false;
-    for (item, ids) in patch_items.into_iter().zip(ids.patch) {
+    for (item, ids) in patch_items.into_iter().zip(ids.patch_ids) {
         let Value::Object(map) = item else { continue };
         match map.get(DIRECTIVE).map(|d| (d.as_str(), d)) {
             None => to_merge.push((ids.into_iter().next().unwrap_or_default(), map)),

@@ -1,4 +1,4 @@
-//! The protobuf wire format: numbered fields, each with a wire type.
+//! The protobuf wire format: numbered fields, each with a wire type (called `shape` in `Fault`).
 
 use super::fault::Fault;
 
@@ -98,14 +98,14 @@ impl<'a> Reader<'a> {
 
     fn field(&mut self) -> Result<(u64, Token<'a>), Fault> {
         let key = self.varint()?;
-        let (number, wire_type) = (key >> 3, key & 7);
-        if wire_type == 4 {
+        let (number, shape) = (key >> 3, key & 7);
+        if shape == 4 {
             return Err(Fault::GroupEnd(self.message));
         }
         if number == 0 {
-            return Err(Fault::Number { message: self.message, shape: wire_type });
+            return Err(Fault::Number { message: self.message, shape });
         }
-        Ok((number, self.content(wire_type)?))
+        Ok((number, self.content(shape)?))
     }
 }
 

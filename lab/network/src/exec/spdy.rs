@@ -75,12 +75,12 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(
     let input = take("stdin").map_or_else(|| mpsc::channel(1).1, |stream| stream.incoming);
     let to = [take("stdout"), take("stderr")].map(|stream| stream.map(|stream| stream.outgoing));
     let (outputs, outgoing) = mpsc::channel(CHANNEL_CAPACITY);
-    let status = tokio::select! {
-        (status, ()) = async { tokio::join!(run_job(job, input, outputs), send_output(to, outgoing)) } => status,
+    let final_status = tokio::select! {
+        (final_status, ()) = async { tokio::join!(run_job(job, input, outputs), send_output(to, outgoing)) } => final_status,
         // The client has disconnected.
         () = wait_for_disconnect(&mut session) => return Ok(()),
     };
-    errors.outgoing.send(status.to_string().into_bytes()).await;
+    errors.outgoing.send(final_status.to_string().into_bytes()).await;
     errors.outgoing.finish().await;
     drop(streams);
     session.close().await;

@@ -242,9 +242,9 @@ fn prune(
     set::subtract(&mut unowned, &owned);
     let kept = structured::without(kind, &merged, &unowned);
     // A field that this manager did not apply stays, regardless of who wrote it.
-    let mut removed = all;
-    set::subtract(&mut removed, &with_parents(&structured::field_set(kind, &kept)));
-    structured::without(kind, &merged, &set::intersection(&removed, &last))
+    let mut to_remove = all;
+    set::subtract(&mut to_remove, &with_parents(&structured::field_set(kind, &kept)));
+    structured::without(kind, &merged, &set::intersection(&to_remove, &last))
 }
 
 /// A manager, as formatted for the conflict message, and the paths of its conflicting fields.
