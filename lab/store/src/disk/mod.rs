@@ -83,8 +83,8 @@ pub(super) struct Opened {
 }
 
 impl Disk {
-    /// Opens `path` and passes every object to `accept_object`, which can reject the object with a message. `first_revision` is the revision
-    /// of a new store.
+    /// Opens `path` and passes every object to `accept_object`, which can reject the object with a message. `first_revision` is the
+    /// revision of a new store.
     pub(super) fn open(
         path: &Path,
         names: &[String],

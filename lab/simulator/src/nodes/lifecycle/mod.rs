@@ -88,8 +88,9 @@ pub(super) fn at(
     let next = [pod_containers.next, end].into_iter().flatten().filter(|next| *next > now).min();
     let pod_events = collect_events(&pod_containers, now);
     let place = status::Place { simulated, addresses, start };
-    let runs = pod_containers.all.iter().filter(|container| container.run.state == State::Running);
-    let running = runs.map(|container| (container.name().to_owned(), container.run.begun)).collect();
+    let runs = pod_containers.all.iter().filter(|container_info| container_info.run.state == State::Running);
+    let running =
+        runs.map(|container_info| (container_info.name().to_owned(), container_info.run.begun)).collect();
     PodState {
         status: status::render(pod, &pod_containers, &place, now),
         ended: end.is_some_and(|end| end <= now),
@@ -102,24 +103,24 @@ pub(super) fn at(
 /// Returns the Events for failed probes, for the kills that they caused, and for a deadline or eviction that terminated the pod.
 fn collect_events(pod_containers: &PodContainers<'_>, now: Timestamp) -> Vec<PodEvent> {
     let mut out = Vec::new();
-    for container in &pod_containers.all {
-        for failures in container.failures(now) {
-            let path = probes::field_path(container.list, container.name());
+    for container_info in &pod_containers.all {
+        for failures in container_info.failures(now) {
+            let path = probes::field_path(container_info.list, container_info.name());
             let probe = failures.kind.name().to_lowercase();
             out.push(PodEvent {
                 kind: "Warning",
                 reason: "Unhealthy",
                 message: probes::failed(failures.kind, &failures.found),
-                key: format!("unhealthy.{probe}.{}", container.name()),
+                key: format!("unhealthy.{probe}.{}", container_info.name()),
                 path: path.clone(),
                 count: failures.count,
             });
-            let restarted = if container.script.restarts { ", will be restarted" } else { "" };
+            let restarted = if container_info.script.restarts { ", will be restarted" } else { "" };
             out.push(PodEvent {
                 kind: "Normal",
                 reason: "Killing",
-                message: format!("Container {} failed {probe} probe{restarted}", container.name()),
-                key: format!("killing.{probe}.{}", container.name()),
+                message: format!("Container {} failed {probe} probe{restarted}", container_info.name()),
+                key: format!("killing.{probe}.{}", container_info.name()),
                 path,
                 count: failures.kills,
             });

@@ -152,11 +152,11 @@ impl<'a> PodContainers<'a> {
         }
         let flap = annotation(pod, "flap").and_then(millis).map(|time| time.max(1));
         let next_toggle = flap.and_then(|period| pod_containers.flap(period, now));
-        let runs = pod_containers.all.iter().filter_map(|container| container.run.next);
+        let runs = pod_containers.all.iter().filter_map(|container_info| container_info.run.next);
         let failures = pod_containers
             .all
             .iter()
-            .flat_map(|container| container.failures(now))
+            .flat_map(|container_info| container_info.failures(now))
             .filter_map(|failures| failures.next);
         pod_containers.next =
             runs.chain(failures).chain(next_toggle).chain(deadline).filter(|time| *time > now).min();
@@ -181,54 +181,56 @@ impl<'a> PodContainers<'a> {
 
     /// Returns the pod's outcome based only on its containers.
     fn outcome_from_containers(&self) -> PodOutcome {
-        let ended = |container: &PodContainer<'_>| {
-            container.run.ended.filter(|_| container.run.state == State::Ended)
+        let ended = |container_info: &PodContainer<'_>| {
+            container_info.run.ended.filter(|_| container_info.run.state == State::Ended)
         };
         let failed_init = self
             .all
             .iter()
-            .find(|container| container.role == Role::Init && container.exit_code != 0)
+            .find(|container_info| container_info.role == Role::Init && container_info.exit_code != 0)
             .and_then(ended);
         if let Some(time) = failed_init {
             return PodOutcome::Failed(time);
         }
-        let mains = || self.all.iter().filter(|container| container.role == Role::Main);
+        let mains = || self.all.iter().filter(|container_info| container_info.role == Role::Main);
         let times: Option<Vec<Timestamp>> = mains().map(ended).collect();
         match times.and_then(|times| times.into_iter().max()) {
             None => PodOutcome::NotTerminated,
-            Some(time) if mains().all(|container| container.exit_code == 0) => PodOutcome::Succeeded(time),
+            Some(time) if mains().all(|container_info| container_info.exit_code == 0) => {
+                PodOutcome::Succeeded(time)
+            }
             Some(time) => PodOutcome::Failed(time),
         }
     }
 
     /// Terminates the containers that are running or waiting to restart.
     fn stop(&mut self, time: Timestamp, exit_code: i64) {
-        for container in &mut self.all {
-            if matches!(container.run.state, State::Running | State::AwaitingRestart) {
-                if container.run.state == State::Running {
-                    container.exit_code = exit_code;
+        for container_info in &mut self.all {
+            if matches!(container_info.run.state, State::Running | State::AwaitingRestart) {
+                if container_info.run.state == State::Running {
+                    container_info.exit_code = exit_code;
                 }
-                let ended = container.run.ended.unwrap_or(time);
+                let ended = container_info.run.ended.unwrap_or(time);
                 let run = Run {
                     state: State::Ended,
                     ended: Some(ended),
                     ready: false,
                     started: false,
-                    ..container.run
+                    ..container_info.run
                 };
-                container.run = Run { since: time, next: None, ..run };
+                container_info.run = Run { since: time, next: None, ..run };
             }
         }
     }
 
     /// Returns whether all containers that affect the pod's readiness are ready.
     pub(super) fn ready(&self) -> bool {
-        self.readiness_containers().all(|container| container.run.ready)
+        self.readiness_containers().all(|container_info| container_info.run.ready)
     }
 
     /// The containers that the pod's readiness depends on.
     pub(super) fn readiness_containers(&self) -> impl Iterator<Item = &PodContainer<'a>> {
-        self.all.iter().filter(|container| container.role != Role::Init)
+        self.all.iter().filter(|container_info| container_info.role != Role::Init)
     }
 
     /// Toggles the readiness of the main containers periodically, once all are ready. Returns the time of the next change.
@@ -236,12 +238,14 @@ impl<'a> PodContainers<'a> {
         if !self.ready() {
             return None;
         }
-        let first = self.readiness_containers().map(|container| container.run.since).max()?;
+        let first = self.readiness_containers().map(|container_info| container_info.run.since).max()?;
         let toggles = between(first, now) / period;
         let since = after(first, toggles * period);
-        for container in self.all.iter_mut().filter(|container| container.role == Role::Main && toggles > 0) {
-            container.run.ready = toggles % 2 == 0;
-            container.run.since = since;
+        for container_info in
+            self.all.iter_mut().filter(|container_info| container_info.role == Role::Main && toggles > 0)
+        {
+            container_info.run.ready = toggles % 2 == 0;
+            container_info.run.since = since;
         }
         Some(after(since, period))
     }

@@ -30,8 +30,9 @@ pub(super) fn render(
     let listed =
         |addresses: &[IpAddr]| -> Value { addresses.iter().map(|address| json!({"ip": address})).collect() };
     let statuses = |init: bool| -> Vec<Value> {
-        let all = pod_containers.all.iter().filter(|container| (container.role != Role::Main) == init);
-        all.map(|container| container_status(pod, pod_containers, container, now)).collect()
+        let all =
+            pod_containers.all.iter().filter(|container_info| (container_info.role != Role::Main) == init);
+        all.map(|container_info| container_status(pod, pod_containers, container_info, now)).collect()
     };
     let mut status = json!({
         "phase": phase(pod_containers, now),
@@ -84,13 +85,15 @@ fn conditions(
         PodOutcome::Succeeded(_) => Some("PodCompleted"),
         _ => Some("PodFailed"),
     };
-    let unready = pod_containers.readiness_containers().filter(|container| !container.run.ready);
+    let unready = pod_containers.readiness_containers().filter(|container_info| !container_info.run.ready);
     let since = match pod_containers.outcome.time() {
         Some(time) => time,
-        None if pod_containers.ready() => {
-            pod_containers.readiness_containers().map(|container| container.run.since).max().unwrap_or(now)
-        }
-        None => unready.map(|container| container.run.since).min().unwrap_or(now),
+        None if pod_containers.ready() => pod_containers
+            .readiness_containers()
+            .map(|container_info| container_info.run.since)
+            .max()
+            .unwrap_or(now),
+        None => unready.map(|container_info| container_info.run.since).min().unwrap_or(now),
     };
     let containers_reason = match ended {
         Some(reason) => Some(FalseReason { reason, message: None }),
@@ -151,7 +154,7 @@ fn condition(kind: &str, false_reason: Option<&FalseReason>, since: Timestamp) -
 fn unready_message(pod_containers: &PodContainers<'_>) -> String {
     let names: Vec<&str> = pod_containers
         .readiness_containers()
-        .filter(|container| !container.run.ready)
+        .filter(|container_info| !container_info.run.ready)
         .map(PodContainer::name)
         .collect();
     format!("containers with unready status: [{}]", names.join(" "))
@@ -166,13 +169,17 @@ fn initialized(
     if is_initialized(pod_containers, now) || !pod_containers.has_init() {
         return None;
     }
-    let done = |container: &&PodContainer<'_>| match container.role {
-        Role::Init => container.run.state == State::Ended && container.exit_code == 0,
-        Role::Sidecar => container.run.started,
+    let done = |container_info: &&PodContainer<'_>| match container_info.role {
+        Role::Init => container_info.run.state == State::Ended && container_info.exit_code == 0,
+        Role::Sidecar => container_info.run.started,
         Role::Main => true,
     };
-    let names: Vec<&str> =
-        pod_containers.all.iter().filter(|container| !done(container)).map(PodContainer::name).collect();
+    let names: Vec<&str> = pod_containers
+        .all
+        .iter()
+        .filter(|container_info| !done(container_info))
+        .map(PodContainer::name)
+        .collect();
     let message = format!("containers with incomplete status: [{}]", names.join(" "));
     Some(FalseReason { reason: ended.unwrap_or("ContainersNotInitialized"), message: Some(message) })
 }
@@ -198,11 +205,11 @@ fn unmet_gates(pod: &Value) -> Vec<String> {
 fn container_status(
     pod: &Value,
     pod_containers: &PodContainers<'_>,
-    container: &PodContainer<'_>,
+    container_info: &PodContainer<'_>,
     now: Timestamp,
 ) -> Value {
     let uid = pod.pointer("/metadata/uid").and_then(Value::as_str).unwrap_or_default();
-    let run = &container.run;
+    let run = &container_info.run;
     let ended = |begun: Timestamp, at: Timestamp, code: i64| {
         let reason = if code == 0 { "Completed" } else { "Error" };
         json!({"terminated": {
@@ -210,29 +217,32 @@ fn container_status(
         }})
     };
     let latest_termination =
-        |run: &super::containers::Run| ended(run.begun, run.ended.unwrap_or(now), container.exit_code);
+        |run: &super::containers::Run| ended(run.begun, run.ended.unwrap_or(now), container_info.exit_code);
     let state = match run.state {
         State::Waiting if pod_containers.has_init() => json!({"waiting": {"reason": "PodInitializing"}}),
         State::Waiting => json!({"waiting": {"reason": "ContainerCreating"}}),
         State::Running => json!({"running": {"startedAt": time(run.begun)}}),
-        State::AwaitingRestart if container.backs_off() => json!({"waiting": {"reason": "CrashLoopBackOff",
-            "message": format!("back-off {}s restarting failed container", BACK_OFF / 1000)}}),
+        State::AwaitingRestart if container_info.backs_off() => {
+            json!({"waiting": {"reason": "CrashLoopBackOff",
+            "message": format!("back-off {}s restarting failed container", BACK_OFF / 1000)}})
+        }
         State::AwaitingRestart | State::Ended => latest_termination(run),
     };
-    let last = match (run.state, container.previous_run()) {
-        (State::AwaitingRestart, _) if container.backs_off() => latest_termination(run),
+    let last = match (run.state, container_info.previous_run()) {
+        (State::AwaitingRestart, _) if container_info.backs_off() => latest_termination(run),
         (State::Waiting, _) | (_, None) => json!({}),
         (_, Some((begun, at, code))) => ended(begun, at, code),
     };
     // An init container that has completed counts as ready.
-    let done = container.role == Role::Init && run.state == State::Ended && container.exit_code == 0;
+    let done =
+        container_info.role == Role::Init && run.state == State::Ended && container_info.exit_code == 0;
     let mut out = json!({
-        "name": container.spec.get("name"), "image": container.spec.get("image"), "imageID": "",
-        "ready": run.ready && container.role != Role::Init || done, "restartCount": run.restarts,
-        "started": run.started && container.role != Role::Init, "state": state, "lastState": last,
+        "name": container_info.spec.get("name"), "image": container_info.spec.get("image"), "imageID": "",
+        "ready": run.ready && container_info.role != Role::Init || done, "restartCount": run.restarts,
+        "started": run.started && container_info.role != Role::Init, "state": state, "lastState": last,
     });
     if run.state != State::Waiting {
-        out["containerID"] = json!(format!("simulated://{uid}/{}", container.name()));
+        out["containerID"] = json!(format!("simulated://{uid}/{}", container_info.name()));
     }
     out
 }
@@ -240,7 +250,7 @@ fn container_status(
 impl PodContainers<'_> {
     /// Returns whether the pod has init containers.
     fn has_init(&self) -> bool {
-        self.all.iter().any(|container| container.role != Role::Main)
+        self.all.iter().any(|container_info| container_info.role != Role::Main)
     }
 }
 
