@@ -15,11 +15,11 @@ use crate::{
 
 /// The Service annotation that selects a [`Scheduler`].
 pub const SCHEDULER_ANNOTATION: &str = "service-control-plane.io/scheduler";
-/// The number of values to which client addresses are hashed. Like [`POINTS`] and the seed, it must be the same in every
-/// release, or nodes would disagree during an upgrade.
+/// The number of values to which client addresses are hashed. Like [`POINTS_PER_ENDPOINT`] and the seed, it must be the same
+/// in every release, or nodes would disagree during an upgrade.
 const HASH_VALUES: u32 = 1 << 20;
 /// How many hash values each endpoint claims. More points spread clients more evenly, and cost more kernel memory.
-const POINTS: u64 = 16;
+const POINTS_PER_ENDPOINT: u64 = 16;
 /// The seed of the kernel's hash. Without a fixed seed, the kernel would choose a random seed on each node.
 pub(crate) const SEED: u32 = 0x5ca1_ab1e;
 
@@ -39,7 +39,9 @@ pub enum Scheduler {
 impl Scheduler {
     /// Reads a value of [`SCHEDULER_ANNOTATION`].
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Random, Self::RoundRobin, Self::SourceHash].into_iter().find(|of| of.to_string() == text)
+        [Self::Random, Self::RoundRobin, Self::SourceHash]
+            .into_iter()
+            .find(|candidate| candidate.to_string() == text)
     }
 
     fn slots<T>(self, targets: &[T], identity: impl Fn(&T) -> String) -> Slots<'_, T> {
@@ -75,7 +77,7 @@ impl Scheduler {
     }
 }
 
-/// The map from the number that the kernel draws to a target: ranges in ascending order, from zero and without gaps.
+/// The map from the number that the kernel generates for a connection to a target: ranges in ascending order, from zero and without gaps.
 #[derive(Debug)]
 pub(crate) struct Slots<'a, T>(pub Vec<(RangeInclusive<u32>, &'a T)>);
 
@@ -87,14 +89,14 @@ impl<'a, T> Slots<'a, T> {
         for (index, target) in targets.iter().enumerate() {
             let hash = digest(&SHA256, identity(target).as_bytes());
             let seed = hash.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes);
-            points.extend((0..POINTS).map(|number| (position(seed, number), seed, index)));
+            points.extend((0..POINTS_PER_ENDPOINT).map(|number| (position(seed, number), seed, index)));
         }
         points.sort_unstable();
         points.dedup_by_key(|(position, ..)| *position);
         let mut slots = Vec::new();
         let mut first = 0;
-        for (at, &(position, _, index)) in points.iter().enumerate() {
-            let last = match points.get(at + 1) {
+        for (point_index, &(position, _, index)) in points.iter().enumerate() {
+            let last = match points.get(point_index + 1) {
                 Some(&(_, _, next)) if next == index => continue,
                 Some(&(next, ..)) => position.midpoint(next),
                 None => HASH_VALUES - 1,
@@ -105,7 +107,7 @@ impl<'a, T> Slots<'a, T> {
         Self(slots)
     }
 
-    /// The exclusive upper bound of the number that the kernel draws.
+    /// The exclusive upper bound of the number that the kernel generates.
     pub(crate) fn modulus(&self) -> u32 {
         self.0.last().map_or(0, |(range, _)| range.end() + 1)
     }
@@ -152,7 +154,7 @@ mod tests {
     fn hashing_is_roughly_even_and_a_removal_moves_only_the_clients_of_that_endpoint(
         #[values(2, 4, 10)] count: u8,
     ) {
-        let mut squares = Vec::new();
+        let mut squared_deviations = Vec::new();
         for network in 0..10 {
             let all = endpoints(network, count);
             let slots = Scheduler::SourceHash.endpoint_slots(&all);
@@ -161,7 +163,7 @@ mod tests {
             for removed in &all {
                 let share =
                     before.iter().filter(|endpoint| *endpoint == removed).map(|_| 1.0 / 1024.0).sum::<f64>();
-                squares.push((share * f64::from(count) - 1.0).powi(2));
+                squared_deviations.push((share * f64::from(count) - 1.0).powi(2));
                 let rest: Vec<_> = all.iter().copied().filter(|endpoint| endpoint != removed).collect();
                 if rest.len() > 1 {
                     let after = sample(&Scheduler::SourceHash.endpoint_slots(&rest));
@@ -169,7 +171,7 @@ mod tests {
                 }
             }
         }
-        let deviation = (squares.iter().sum::<f64>() / (10.0 * f64::from(count))).sqrt();
+        let deviation = (squared_deviations.iter().sum::<f64>() / (10.0 * f64::from(count))).sqrt();
         assert!(deviation < 0.2, "shares deviate by {deviation}");
     }
 
@@ -181,16 +183,21 @@ mod tests {
         let places = |port| -> Vec<Place> {
             (1..=5).map(|host| Place { ip: format!("{network}{host}").parse().unwrap(), port }).collect()
         };
-        let plain = places(80);
-        let expected: Vec<_> =
-            sample(&Scheduler::SourceHash.endpoint_slots(&plain)).iter().map(|place| place.ip).collect();
+        let plain_endpoints = places(80);
+        let expected: Vec<_> = sample(&Scheduler::SourceHash.endpoint_slots(&plain_endpoints))
+            .iter()
+            .map(|place| place.ip)
+            .collect();
         for (name, port) in [("http", 80), ("https", 443)] {
             let chain =
                 |place| names::endpoint_base(&service, crate::endpoint::Protocol::Tcp, name, place).into();
             let chains: Vec<Name> = places(port).into_iter().map(chain).collect();
             let reached = sample(&Scheduler::SourceHash.chain_slots(&chains));
             let index = |name| chains.iter().position(|chain| chain == name).unwrap();
-            assert_eq!(reached.iter().map(|name| plain[index(name)].ip).collect::<Vec<_>>(), expected);
+            assert_eq!(
+                reached.iter().map(|name| plain_endpoints[index(name)].ip).collect::<Vec<_>>(),
+                expected
+            );
         }
     }
 }

@@ -13,18 +13,18 @@ use crate::Refused;
 const PAUSE_FACTOR: u32 = 10;
 const MIN_PAUSE: Duration = Duration::from_secs(2);
 
-struct Checked {
+struct CheckResult {
     started: Instant,
-    next: Instant,
+    next_allowed: Instant,
     report: Result<Bytes, Refused>,
 }
 
 #[derive(Default)]
-pub(crate) struct Findings(Mutex<Option<Checked>>);
+pub(crate) struct Findings(Mutex<Option<CheckResult>>);
 
 impl Findings {
     /// The result of a check that started no earlier than this call. Callers that wait together share one check.
-    pub(crate) async fn fresh(
+    pub(crate) async fn fresh_report(
         &self,
         check: impl Future<Output = Result<Value, Refused>>,
     ) -> Result<Bytes, Refused> {
@@ -32,13 +32,13 @@ impl Findings {
         let mut last = self.0.lock().await;
         match &*last {
             Some(last) if last.started >= requested => return last.report.clone(),
-            Some(last) => sleep_until(last.next).await,
+            Some(last) => sleep_until(last.next_allowed).await,
             None => {}
         }
         let started = Instant::now();
         let report = check.await.map(|report| Bytes::from(report.to_string()));
-        let next = Instant::now() + (started.elapsed() * PAUSE_FACTOR).max(MIN_PAUSE);
-        *last = Some(Checked { started, next, report: report.clone() });
+        let next_allowed = Instant::now() + (started.elapsed() * PAUSE_FACTOR).max(MIN_PAUSE);
+        *last = Some(CheckResult { started, next_allowed, report: report.clone() });
         report
     }
 }
@@ -51,7 +51,7 @@ mod tests {
     async fn waiting_viewers_share_one_new_check() {
         let findings = Findings::default();
         let request = |number: u32| {
-            findings.fresh(async move {
+            findings.fresh_report(async move {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 Ok(number.into())
             })

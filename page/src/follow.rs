@@ -19,8 +19,8 @@ use service_client::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    kinds::{self, Kind, Shown, key_of},
-    run::Run,
+    kinds::{self, Kind, TableObject, key_of},
+    run::WatchState,
     tables::{State, Tables},
 };
 
@@ -28,37 +28,37 @@ use crate::{
 const MIN_BACKOFF_TO_REPORT: Duration = Duration::from_secs(1);
 
 /// Watches all kinds until the future is dropped. A panic in a watch stops only the web UI, whose tables then show the failure.
-pub(crate) async fn all(client: &Client, run: &Arc<Run>) {
+pub(crate) async fn watch_all_kinds(client: &Client, watch_state: &Arc<WatchState>) {
     let mut watches = WatchSet::new(client.clone(), Arc::default(), CancellationToken::new());
-    start::<kinds::Service>(&mut watches, run);
-    start::<kinds::Slice>(&mut watches, run);
-    start::<kinds::Address>(&mut watches, run);
-    start::<kinds::Cidr>(&mut watches, run);
-    start::<kinds::NodePort>(&mut watches, run);
-    start::<kinds::PortRange>(&mut watches, run);
-    start::<kinds::Pool>(&mut watches, run);
-    start::<LoadBalancerPool>(&mut watches, run);
-    start::<IPAddressPool>(&mut watches, run);
-    start::<kinds::Node>(&mut watches, run);
+    start::<kinds::Service>(&mut watches, watch_state);
+    start::<kinds::Slice>(&mut watches, watch_state);
+    start::<kinds::Address>(&mut watches, watch_state);
+    start::<kinds::Cidr>(&mut watches, watch_state);
+    start::<kinds::NodePort>(&mut watches, watch_state);
+    start::<kinds::PortRange>(&mut watches, watch_state);
+    start::<kinds::Pool>(&mut watches, watch_state);
+    start::<LoadBalancerPool>(&mut watches, watch_state);
+    start::<IPAddressPool>(&mut watches, watch_state);
+    start::<kinds::Node>(&mut watches, watch_state);
     let error = watches.panicked().await;
     drop(watches);
     tracing::error!(%error, "a watch of the web UI panicked (this is a bug); its tables are no longer updated");
     for kind in Kind::ALL {
-        run.change(|tables| {
+        watch_state.change(|tables| {
             tables.set_state(kind, State::Failing("a watch panicked; see the log".to_owned()));
         });
     }
     std::future::pending::<()>().await;
 }
 
-fn start<S: Shown>(watches: &mut WatchSet, run: &Arc<Run>) {
-    let run = Arc::clone(run);
-    let observer = Arc::new(TableState { run: Arc::clone(&run), kind: S::KIND });
+fn start<S: TableObject>(watches: &mut WatchSet, watch_state: &Arc<WatchState>) {
+    let watch_state = Arc::clone(watch_state);
+    let observer = Arc::new(TableObserver { watch_state: Arc::clone(&watch_state), kind: S::KIND });
     let guard = Guard::new(Object::<S>::KIND, observer, None);
-    watches.start(guard, move |event| run.change(|tables| apply::<S>(tables, event)));
+    watches.start(guard, move |event| watch_state.change(|tables| apply::<S>(tables, event)));
 }
 
-fn apply<S: Shown>(tables: &mut Tables, event: WatchEvent<Lenient<Object<S>>>) {
+fn apply<S: TableObject>(tables: &mut Tables, event: WatchEvent<Lenient<Object<S>>>) {
     match event {
         WatchEvent::ListBegins => tables.list_begins(S::KIND),
         WatchEvent::ListEnds => tables.list_ends(S::KIND),
@@ -76,7 +76,7 @@ fn apply<S: Shown>(tables: &mut Tables, event: WatchEvent<Lenient<Object<S>>>) {
 #[serde(transparent)]
 struct Object<S>(S);
 
-impl<S: Shown> Watched for Object<S> {
+impl<S: TableObject> Watched for Object<S> {
     const KIND: ObjectKind = match S::KIND {
         Kind::Services => ObjectKind::Services,
         Kind::Slices => ObjectKind::Slices,
@@ -104,23 +104,23 @@ impl<S: Shown> Watched for Object<S> {
 }
 
 /// Shows the state of a watch in its table.
-struct TableState {
-    run: Arc<Run>,
+struct TableObserver {
+    watch_state: Arc<WatchState>,
     kind: Kind,
 }
 
-impl Observer for TableState {
+impl Observer for TableObserver {
     fn answered(&self, _: ObjectKind) {}
 
     fn listed(&self, _: ObjectKind) {}
 
     fn works(&self, _: ObjectKind) {
-        self.run.change(|tables| tables.set_state(self.kind, State::Current));
+        self.watch_state.change(|tables| tables.set_state(self.kind, State::Current));
     }
 
-    fn failed(&self, _: ObjectKind, error: &WatchError, again: Duration) {
-        if let Some(state) = state_after(error, again) {
-            self.run.change(|tables| tables.set_state(self.kind, state));
+    fn failed(&self, _: ObjectKind, error: &WatchError, retry_delay: Duration) {
+        if let Some(state) = state_after(error, retry_delay) {
+            self.watch_state.change(|tables| tables.set_state(self.kind, state));
         }
     }
 }

@@ -43,7 +43,7 @@ const MAX_BATCH_LINES: usize = 256;
 
 /// All rows.
 pub(crate) async fn data(State(shared): State<Shared>) -> Response {
-    let rows = shared.live.touch().all(&shared.about);
+    let rows = shared.live.record_request().all_rows_json(&shared.settings_json);
     ([(header::CONTENT_TYPE, JSON)], rows).into_response()
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct LineRange {
 /// The last lines of the log.
 pub(crate) async fn reconciles(State(shared): State<Shared>, Query(range): Query<LineRange>) -> Response {
     let numbers = range.after.saturating_add(1)..=range.through.unwrap_or(u64::MAX);
-    ([(header::CONTENT_TYPE, JSON)], shared.reconciles.numbered(numbers)).into_response()
+    ([(header::CONTENT_TYPE, JSON)], shared.reconciles.lines_in_range(numbers)).into_response()
 }
 
 /// The timeline of one Service, from the lines in the buffer.
@@ -85,8 +85,8 @@ pub(crate) async fn events(State(shared): State<Shared>) -> Response {
         return reject(StatusCode::SERVICE_UNAVAILABLE, "too many viewers: close another tab");
     };
     let subscription = Subscription {
-        pushes: viewer.run.follow(),
-        lines: shared.reconciles.follow(),
+        pushes: viewer.watch_state.subscribe_to_updates(),
+        lines: shared.reconciles.subscribe_to_lines(),
         _viewer: viewer,
         has_started: false,
     };
@@ -160,13 +160,13 @@ pub(crate) async fn service(
     let slices: Api<kinds::Slice> =
         Api::namespaced_with(shared.client.clone(), &namespace, &Kind::Slices.resource());
     let of_service = ListParams::default().labels(&format!("{SERVICE_LABEL}={name}"));
-    let read = futures::try_join!(named(&objects, &name), slices.list(&of_service));
+    let read = futures::try_join!(get_by_name(&objects, &name), slices.list(&of_service));
     match read {
         Ok((object, slices)) => {
             let object = object.and_then(|object| serde_json::to_value(object).ok());
             Json(view::service(object, slices.items, shared.slice_limits)).into_response()
         }
-        Err(error) => failed(&error),
+        Err(error) => api_error_response(&error),
     }
 }
 
@@ -188,18 +188,18 @@ pub(crate) async fn object(
     } else {
         Api::namespaced_with(client, namespace, &resource)
     };
-    match named(&objects, name).await {
+    match get_by_name(&objects, name).await {
         Ok(Some(object)) => {
             let object = serde_json::to_value(object).unwrap_or_default();
             Json(redact::visible(&resource.plural, object)).into_response()
         }
         Ok(None) => reject(StatusCode::NOT_FOUND, "object not found"),
-        Err(error) => failed(&error),
+        Err(error) => api_error_response(&error),
     }
 }
 
 /// Reads one object. The controllers' role can list most kinds but not get them, so a 403 falls back to a list filtered by name.
-async fn named(objects: &Api<DynamicObject>, name: &str) -> Result<Option<DynamicObject>, kube::Error> {
+async fn get_by_name(objects: &Api<DynamicObject>, name: &str) -> Result<Option<DynamicObject>, kube::Error> {
     match objects.get_opt(name).await {
         Err(kube::Error::Api(status)) if status.code == StatusCode::FORBIDDEN.as_u16() => {
             let by_name = ListParams::default().fields(&format!("metadata.name={name}"));
@@ -233,7 +233,7 @@ pub(crate) async fn findings(State(shared): State<Shared>) -> Response {
         return reject(StatusCode::NOT_FOUND, "findings are not available");
     };
     // Use a separate task, so that a viewer who disconnects does not cancel the check or skip the pause that follows it.
-    match tokio::spawn(async move { shared.findings.fresh(explainer.check()).await }).await {
+    match tokio::spawn(async move { shared.findings.fresh_report(explainer.check()).await }).await {
         Ok(Ok(report)) => ([(header::CONTENT_TYPE, JSON)], report).into_response(),
         Ok(Err(rejection)) => reject(rejection.status, &rejection.message),
         Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
@@ -257,7 +257,7 @@ fn is_name(text: &str) -> bool {
 }
 
 /// The response for a failed API request.
-fn failed(error: &kube::Error) -> Response {
+fn api_error_response(error: &kube::Error) -> Response {
     match error {
         kube::Error::Api(status) => {
             let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::BAD_GATEWAY);

@@ -119,7 +119,7 @@ struct Inner {
     live: Arc<Live>,
     findings: findings::Findings,
     /// The UI's settings for the browser, as members of a JSON object.
-    about: String,
+    settings_json: String,
     hosts: Vec<String>,
     shutdown: CancellationToken,
 }
@@ -134,7 +134,7 @@ impl std::ops::Deref for Shared {
 
 impl fmt::Debug for Page {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Page").field("about", &self.shared.about).finish_non_exhaustive()
+        formatter.debug_struct("Page").field("about", &self.shared.settings_json).finish_non_exhaustive()
     }
 }
 
@@ -168,7 +168,7 @@ impl Page {
     ) -> Self {
         let live = Live::new(client.clone(), settings.linger, settings.shutdown.clone());
         let sessions = Mutex::default();
-        let about = about(&settings, explainer.is_some());
+        let settings_json = settings_json(&settings, explainer.is_some());
         let Settings { hosts, shutdown, .. } = settings;
         let inner = Inner {
             client,
@@ -179,7 +179,7 @@ impl Page {
             sessions,
             live,
             findings: findings::Findings::default(),
-            about,
+            settings_json,
             hosts,
             shutdown,
         };
@@ -198,7 +198,7 @@ impl Page {
 }
 
 /// Returns the UI's settings for the browser, as members of a JSON object.
-fn about(settings: &Settings, explains: bool) -> String {
+fn settings_json(settings: &Settings, explains: bool) -> String {
     let ports = settings.node_ports;
     let ports = json!({"first": ports.first(), "last": ports.last(), "band": port_band(ports.size())});
     let title = Value::from(settings.title.as_str());

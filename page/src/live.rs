@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::{follow, run::Run};
+use crate::{follow, run::WatchState};
 
 /// How long changes are batched before they are sent to the browsers.
 const BATCH_PERIOD: Duration = Duration::from_millis(250);
@@ -21,8 +21,8 @@ pub(crate) const MAX_VIEWERS: usize = 64;
 #[derive(Debug)]
 struct Viewers {
     count: usize,
-    last: Instant,
-    run: Option<Arc<Run>>,
+    last_activity: Instant,
+    watch_state: Option<Arc<WatchState>>,
 }
 
 /// Starts and stops the watches.
@@ -36,64 +36,64 @@ pub(crate) struct Live {
 impl Live {
     /// The watches use `client`. They stop `linger` after the last viewer has left, or immediately on `shutdown`.
     pub(crate) fn new(client: Client, linger: Duration, shutdown: CancellationToken) -> Arc<Self> {
-        let viewers = Mutex::new(Viewers { count: 0, last: Instant::now(), run: None });
+        let viewers = Mutex::new(Viewers { count: 0, last_activity: Instant::now(), watch_state: None });
         Arc::new(Self { client, linger, shutdown, viewers })
     }
 
-    /// Records a single request and returns the current run. It starts the watches if they are not running.
-    pub(crate) fn touch(self: &Arc<Self>) -> Arc<Run> {
+    /// Records a single request and returns the state of the watches. It starts the watches if they are not running.
+    pub(crate) fn record_request(self: &Arc<Self>) -> Arc<WatchState> {
         let mut viewers = self.viewers.lock();
-        viewers.last = Instant::now();
-        if let Some(run) = &viewers.run {
-            return Arc::clone(run);
+        viewers.last_activity = Instant::now();
+        if let Some(watch_state) = &viewers.watch_state {
+            return Arc::clone(watch_state);
         }
-        let run = Arc::new(Run::new());
-        viewers.run = Some(Arc::clone(&run));
-        tokio::spawn(Arc::clone(self).work(Arc::clone(&run)));
-        run
+        let watch_state = Arc::new(WatchState::new());
+        viewers.watch_state = Some(Arc::clone(&watch_state));
+        tokio::spawn(Arc::clone(self).run_watches(Arc::clone(&watch_state)));
+        watch_state
     }
 
     /// Registers a viewer until the result is dropped. Returns `None` if there are too many viewers.
     pub(crate) fn add_viewer(self: &Arc<Self>) -> Option<Viewer> {
-        let run = self.touch();
+        let watch_state = self.record_request();
         let mut viewers = self.viewers.lock();
         if viewers.count >= MAX_VIEWERS {
             return None;
         }
         viewers.count += 1;
-        Some(Viewer { live: Arc::clone(self), run })
+        Some(Viewer { live: Arc::clone(self), watch_state })
     }
 
     /// Returns when the watches will stop unless another request arrives, or `None` while there is a viewer.
-    fn end(&self) -> Option<Instant> {
+    fn stop_time(&self) -> Option<Instant> {
         let viewers = self.viewers.lock();
-        (viewers.count == 0).then(|| viewers.last + self.linger)
+        (viewers.count == 0).then(|| viewers.last_activity + self.linger)
     }
 
-    /// Ends the run if it has had no viewers for `linger`, and returns whether it did.
+    /// Drops the state of the watches if there has been no viewer for `linger`, and returns whether it did.
     fn stop_if_idle(&self) -> bool {
         let mut viewers = self.viewers.lock();
-        let is_idle = viewers.count == 0 && viewers.last + self.linger <= Instant::now();
+        let is_idle = viewers.count == 0 && viewers.last_activity + self.linger <= Instant::now();
         if is_idle {
-            viewers.run = None;
+            viewers.watch_state = None;
         }
         is_idle
     }
 
-    async fn work(self: Arc<Self>, run: Arc<Run>) {
+    async fn run_watches(self: Arc<Self>, watch_state: Arc<WatchState>) {
         tracing::debug!("web UI opened; starting its watches");
-        let mut watches = std::pin::pin!(follow::all(&self.client, &run));
+        let mut watches = std::pin::pin!(follow::watch_all_kinds(&self.client, &watch_state));
         loop {
-            let end = self.end().unwrap_or_else(|| Instant::now() + self.linger);
+            let stop_time = self.stop_time().unwrap_or_else(|| Instant::now() + self.linger);
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
                 () = &mut watches => break,
-                () = sleep_until(end) => if self.stop_if_idle() {
+                () = sleep_until(stop_time) => if self.stop_if_idle() {
                     break;
                 },
-                () = run.changed.notified() => {
+                () = watch_state.changed.notified() => {
                     sleep(BATCH_PERIOD).await;
-                    run.publish();
+                    watch_state.publish();
                 }
             }
         }
@@ -104,14 +104,14 @@ impl Live {
 /// A connected viewer.
 pub(crate) struct Viewer {
     live: Arc<Live>,
-    /// The run that the viewer reads.
-    pub(crate) run: Arc<Run>,
+    /// The state that the viewer reads.
+    pub(crate) watch_state: Arc<WatchState>,
 }
 
 impl Drop for Viewer {
     fn drop(&mut self) {
         let mut viewers = self.live.viewers.lock();
         viewers.count -= 1;
-        viewers.last = Instant::now();
+        viewers.last_activity = Instant::now();
     }
 }

@@ -82,11 +82,11 @@ impl Reconciles {
 
     /// The lines with a number above `after`, as a JSON list.
     pub fn since(&self, after: u64) -> String {
-        self.numbered(after.saturating_add(1)..=u64::MAX)
+        self.lines_in_range(after.saturating_add(1)..=u64::MAX)
     }
 
     /// The lines with these numbers, as a JSON list.
-    pub(crate) fn numbered(&self, numbers: RangeInclusive<u64>) -> String {
+    pub(crate) fn lines_in_range(&self, numbers: RangeInclusive<u64>) -> String {
         let lines = select(&self.0.entries.lock(), |entry| numbers.contains(&entry.number));
         list(&lines)
     }
@@ -96,13 +96,15 @@ impl Reconciles {
         let service = format!("{namespace}/{name}");
         let entries = self.0.entries.lock();
         Excerpt {
-            lines: select(&entries, |entry| entry.service.as_ref().is_none_or(|own| *own == service)),
+            lines: select(&entries, |entry| {
+                entry.service.as_ref().is_none_or(|entry_service| *entry_service == service)
+            }),
             dropped_before: entries.front().filter(|oldest| oldest.number > 1).map(|oldest| oldest.at),
         }
     }
 
     /// Subscribes to new lines.
-    pub(crate) fn follow(&self) -> broadcast::Receiver<Line> {
+    pub(crate) fn subscribe_to_lines(&self) -> broadcast::Receiver<Line> {
         self.0.sender.subscribe()
     }
 }
@@ -155,9 +157,9 @@ mod tests {
     #[test]
     fn a_long_field_is_truncated_at_a_character_boundary() {
         let lines = Reconciles::default();
-        let mut following = lines.follow();
+        let mut subscriber = lines.subscribe_to_lines();
         lines.record(7, "INFO", fields(&"é".repeat(MAX_FIELD_BYTES)));
-        let line: Value = serde_json::from_str(&following.try_recv().unwrap()).unwrap();
+        let line: Value = serde_json::from_str(&subscriber.try_recv().unwrap()).unwrap();
         let text = line["fields"]["decision"].as_str().unwrap();
         assert!(text.ends_with("é…") && text.len() < MAX_FIELD_BYTES + 5);
         assert_eq!((&line["at"], &line["level"]), (&json!(7), &json!("INFO")));

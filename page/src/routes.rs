@@ -22,10 +22,10 @@ use crate::{
 
 /// The content security policy. Scripts and styles load only from this origin, no request goes to another origin, the page cannot be
 /// framed, and strings cannot be inserted as markup.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
-const HEADERS: &[(&str, &str)] = &[
-    ("content-security-policy", POLICY),
+const SECURITY_HEADERS: &[(&str, &str)] = &[
+    ("content-security-policy", CONTENT_SECURITY_POLICY),
     ("x-content-type-options", "nosniff"),
     ("x-frame-options", "DENY"),
     ("referrer-policy", "no-referrer"),
@@ -74,7 +74,7 @@ async fn validate(State(shared): State<Shared>, request: Request, next: Next) ->
         }
     };
     let headers = response.headers_mut();
-    for (name, value) in HEADERS {
+    for (name, value) in SECURITY_HEADERS {
         headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
     }
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
@@ -163,10 +163,11 @@ fn file(name: &str, headers: &HeaderMap) -> Response {
         return reject(StatusCode::NOT_FOUND, "not found");
     };
     let tag = asset.tag();
-    let known = headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
-    let about = [(header::ETAG, tag), (header::CACHE_CONTROL, "no-cache".to_owned())];
-    if known {
-        return (StatusCode::NOT_MODIFIED, about).into_response();
+    let is_cached =
+        headers.get(header::IF_NONE_MATCH).is_some_and(|client_tag| client_tag.as_bytes() == tag.as_bytes());
+    let cache_headers = [(header::ETAG, tag), (header::CACHE_CONTROL, "no-cache".to_owned())];
+    if is_cached {
+        return (StatusCode::NOT_MODIFIED, cache_headers).into_response();
     }
-    (about, [(header::CONTENT_TYPE, asset.media_type)], asset.text).into_response()
+    (cache_headers, [(header::CONTENT_TYPE, asset.media_type)], asset.text).into_response()
 }

@@ -24,7 +24,7 @@ pub(crate) enum Push {
 
 /// The state that lasts from the first viewer's arrival until some time after the last viewer has left.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct WatchState {
     tables: Mutex<Tables>,
     /// Notified when the tables change.
     pub(crate) changed: Notify,
@@ -33,8 +33,8 @@ pub(crate) struct Run {
     response: Mutex<Option<(u64, Bytes)>>,
 }
 
-impl Run {
-    /// Creates a run with empty tables.
+impl WatchState {
+    /// Creates the state with empty tables.
     pub(crate) fn new() -> Self {
         Self {
             tables: Mutex::default(),
@@ -51,21 +51,21 @@ impl Run {
     }
 
     /// Subscribes to updates.
-    pub(crate) fn follow(&self) -> broadcast::Receiver<Push> {
+    pub(crate) fn subscribe_to_updates(&self) -> broadcast::Receiver<Push> {
         self.sender.subscribe()
     }
 
     /// All rows, as JSON.
-    pub(crate) fn all(&self, about: &str) -> Bytes {
-        let stamp = self.tables.lock().stamp();
-        if let Some((of, response)) = &*self.response.lock()
-            && *of == stamp
+    pub(crate) fn all_rows_json(&self, settings_json: &str) -> Bytes {
+        let change_count = self.tables.lock().change_count();
+        if let Some((cached_count, response)) = &*self.response.lock()
+            && *cached_count == change_count
         {
             return response.clone();
         }
         let rows = self.tables.lock().rows();
-        let response = Bytes::from(rows.json(about));
-        *self.response.lock() = Some((rows.stamp(), response.clone()));
+        let response = Bytes::from(rows.json(settings_json));
+        *self.response.lock() = Some((rows.change_count(), response.clone()));
         response
     }
 

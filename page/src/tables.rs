@@ -44,18 +44,18 @@ pub(crate) struct Tables {
     /// The number of updates that were sent to the browsers.
     version: u64,
     /// A counter that increases with every change of a row or of a kind's state.
-    stamp: u64,
+    change_count: u64,
     /// Whether the state of any kind has changed.
     state_changed: bool,
     /// Whether the browsers must reload all rows, because a kind has left the state `Reading`.
-    all_anew: bool,
+    needs_reload: bool,
 }
 
 /// A snapshot of the rows, so that the response can be built without holding the tables' lock.
 #[derive(Debug)]
 pub(crate) struct Rows {
     version: u64,
-    stamp: u64,
+    change_count: u64,
     tables: Vec<(Kind, State, Vec<Arc<str>>)>,
 }
 
@@ -117,18 +117,18 @@ impl Tables {
         if table.state == state {
             return;
         }
-        let first = table.state == State::Reading;
+        let is_first_change = table.state == State::Reading;
         if state == State::Absent {
             table.rows.clear();
         }
         table.state = state;
-        self.stamp += 1;
+        self.change_count += 1;
         self.state_changed = true;
-        self.all_anew |= first;
+        self.needs_reload |= is_first_change;
     }
 
     fn mark_changed(&mut self, kind: Kind, key: Arc<str>) {
-        self.stamp += 1;
+        self.change_count += 1;
         let table = self.table(kind);
         // Changes are not tracked during the first list, because the browsers reload all rows after it.
         if table.state != State::Reading && table.changed.len() <= MAX_CHANGES {
@@ -137,8 +137,8 @@ impl Tables {
     }
 
     /// Returns the change counter. If the counter is unchanged, so are the rows.
-    pub(crate) const fn stamp(&self) -> u64 {
-        self.stamp
+    pub(crate) const fn change_count(&self) -> u64 {
+        self.change_count
     }
 
     /// Returns the update since the last call, if anything changed.
@@ -150,12 +150,12 @@ impl Tables {
         }
         self.version += 1;
         if changes > MAX_CHANGES {
-            self.all_anew = false;
+            self.needs_reload = false;
             self.kinds.iter_mut().for_each(|table| table.changed.clear());
             return Some(Update::Reload);
         }
         // The changed keys stay queued for the next update. They are redundant for a browser that has reloaded by then.
-        if std::mem::take(&mut self.all_anew) {
+        if std::mem::take(&mut self.needs_reload) {
             return Some(Update::Reload);
         }
         Some(Update::Changes(self.changes(states)))
@@ -179,7 +179,10 @@ impl Tables {
             }
         }
         let states = if states {
-            format!(",\"kinds\":{}", kinds(Kind::ALL.iter().zip(self.kinds.iter().map(|table| &table.state))))
+            format!(
+                ",\"kinds\":{}",
+                states_json(Kind::ALL.iter().zip(self.kinds.iter().map(|table| &table.state)))
+            )
         } else {
             String::new()
         };
@@ -196,23 +199,23 @@ impl Tables {
         let tables = Kind::ALL.iter().zip(&self.kinds);
         let tables =
             tables.map(|(kind, table)| (*kind, table.state.clone(), table.rows.values().cloned().collect()));
-        Rows { version: self.version, stamp: self.stamp, tables: tables.collect() }
+        Rows { version: self.version, change_count: self.change_count, tables: tables.collect() }
     }
 }
 
 impl Rows {
     /// Returns the value of the tables' change counter when this snapshot was taken.
-    pub(crate) const fn stamp(&self) -> u64 {
-        self.stamp
+    pub(crate) const fn change_count(&self) -> u64 {
+        self.change_count
     }
 
-    /// All rows, with `about` (the members of a JSON object) in front.
-    pub(crate) fn json(&self, about: &str) -> String {
+    /// All rows, with `settings_json` (the members of a JSON object) in front.
+    pub(crate) fn json(&self, settings_json: &str) -> String {
         let size: usize = self.tables.iter().flat_map(|(_, _, rows)| rows).map(|row| row.len() + 1).sum();
         let mut text = String::with_capacity(size + 1024);
-        let states = kinds(self.tables.iter().map(|(kind, state, _)| (kind, state)));
+        let states = states_json(self.tables.iter().map(|(kind, state, _)| (kind, state)));
         // Writing to a String cannot fail.
-        let _ = write!(text, "{{\"version\":{},{about},\"kinds\":{states},\"rows\":{{", self.version);
+        let _ = write!(text, "{{\"version\":{},{settings_json},\"kinds\":{states},\"rows\":{{", self.version);
         for (at, (kind, _, rows)) in self.tables.iter().enumerate() {
             let comma = if at == 0 { "" } else { "," };
             let _ = write!(text, "{comma}{:?}:[", kind.name());
@@ -230,7 +233,7 @@ impl Rows {
 }
 
 /// The states of kinds, as a JSON object.
-fn kinds<'a>(states: impl Iterator<Item = (&'a Kind, &'a State)>) -> String {
+fn states_json<'a>(states: impl Iterator<Item = (&'a Kind, &'a State)>) -> String {
     let states = states.map(|(kind, state)| {
         let (word, why) = match state {
             State::Reading => ("reading", None),

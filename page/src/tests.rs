@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, future, stream};
 use http::{Method, Request, Response, header};
 use http_body_util::{BodyExt as _, StreamBody};
-use kube::client::Body as Sent;
+use kube::client::Body as ClientBody;
 use rstest::rstest;
 use tower::{ServiceExt as _, service_fn};
 
@@ -35,21 +35,21 @@ struct Requests {
     watches: AtomicUsize,
 }
 
-struct Open(Arc<Requests>);
+struct OpenWatch(Arc<Requests>);
 
-impl Drop for Open {
+impl Drop for OpenWatch {
     fn drop(&mut self) {
         self.0.watches.fetch_sub(1, Relaxed);
     }
 }
 
-fn respond(request: &Request<Sent>, requests: &Arc<Requests>) -> Response<Body> {
+fn respond(request: &Request<ClientBody>, requests: &Arc<Requests>) -> Response<Body> {
     let (path, query) = (request.uri().path().to_owned(), request.uri().query().unwrap_or_default());
     let service = json!({"metadata": {"namespace": "demo", "name": "hello", "resourceVersion": "1", "managedFields": [{}]}, "spec": {"clusterIPs": ["10.96.0.7"]}});
     let body = match path.as_str() {
         _ if query.contains("watch=true") => {
             requests.watches.fetch_add(1, Relaxed);
-            let open = Open(Arc::clone(requests));
+            let open = OpenWatch(Arc::clone(requests));
             let silent = stream::pending::<Result<http_body::Frame<Bytes>, Infallible>>();
             let silent = silent.map(move |frame| {
                 let _ = &open;
@@ -75,9 +75,9 @@ fn respond(request: &Request<Sent>, requests: &Arc<Requests>) -> Response<Body> 
 
 fn page() -> (Page, Arc<Requests>) {
     let requests = Arc::new(Requests::default());
-    let of_server = Arc::clone(&requests);
-    let server = service_fn(move |request: Request<Sent>| {
-        let response = respond(&request, &of_server);
+    let server_requests = Arc::clone(&requests);
+    let server = service_fn(move |request: Request<ClientBody>| {
+        let response = respond(&request, &server_requests);
         async move { Ok::<_, Infallible>(response) }
     });
     let settings = Settings {
@@ -91,20 +91,20 @@ fn page() -> (Page, Arc<Requests>) {
     (Page::new(client, Arc::new(OneToken), None, Reconciles::default(), settings), requests)
 }
 
-async fn send(page: &Page, method: Method, path: &str, sent: &[(&str, &str)]) -> Response<Body> {
+async fn send(page: &Page, method: Method, path: &str, request_headers: &[(&str, &str)]) -> Response<Body> {
     let mut request = Request::builder().method(method).uri(path);
-    let named = sent.iter().any(|(name, _)| *name == "host");
-    if !named {
+    let has_host = request_headers.iter().any(|(name, _)| *name == "host");
+    if !has_host {
         request = request.header("host", HOST);
     }
-    for (name, value) in sent {
+    for (name, value) in request_headers {
         request = request.header(*name, *value);
     }
     page.router().oneshot(request.body(Body::empty()).unwrap()).await.unwrap()
 }
 
-async fn get(page: &Page, path: &str, sent: &[(&str, &str)]) -> (u16, Value) {
-    let response = send(page, Method::GET, path, sent).await;
+async fn get(page: &Page, path: &str, request_headers: &[(&str, &str)]) -> (u16, Value) {
+    let response = send(page, Method::GET, path, request_headers).await;
     let code = response.status().as_u16();
     let body = response.into_body().collect().await.unwrap().to_bytes();
     (
@@ -114,7 +114,7 @@ async fn get(page: &Page, path: &str, sent: &[(&str, &str)]) -> (u16, Value) {
     )
 }
 
-const GOOD: (&str, &str) = ("authorization", "Bearer good");
+const VALID_TOKEN: (&str, &str) = ("authorization", "Bearer good");
 
 #[rstest]
 #[case(Method::GET, "/page/", &[], 200)]
@@ -122,17 +122,17 @@ const GOOD: (&str, &str) = ("authorization", "Bearer good");
 #[case(Method::GET, "/page", &[], 308)]
 #[case(Method::GET, "/page/other.js", &[], 404)]
 #[case(Method::GET, "/page/data/more", &[], 404)]
-#[case(Method::GET, "/page/../api", &[GOOD], 404)]
-#[case(Method::POST, "/page/", &[GOOD], 405)]
-#[case(Method::DELETE, "/page/object/services/demo/hello", &[GOOD], 405)]
+#[case(Method::GET, "/page/../api", &[VALID_TOKEN], 404)]
+#[case(Method::POST, "/page/", &[VALID_TOKEN], 405)]
+#[case(Method::DELETE, "/page/object/services/demo/hello", &[VALID_TOKEN], 405)]
 #[case(Method::GET, "/page/", &[("host", "rebound.example")], 421)]
 #[case(Method::GET, "/page/", &[("host", "services.example")], 200)]
-#[case(Method::GET, "/page/data", &[("host", "services.example"), GOOD], 200)]
-#[case(Method::GET, "/page/data", &[("host", "rebound.example"), GOOD], 421)]
+#[case(Method::GET, "/page/data", &[("host", "services.example"), VALID_TOKEN], 200)]
+#[case(Method::GET, "/page/data", &[("host", "rebound.example"), VALID_TOKEN], 421)]
 // A link on another site may open the web UI, but a page of another site cannot read its data.
 #[case(Method::GET, "/page/", &[("sec-fetch-site", "cross-site")], 200)]
-#[case(Method::GET, "/page/data", &[("sec-fetch-site", "cross-site"), GOOD], 403)]
-#[case(Method::GET, "/page/session", &[("sec-fetch-site", "same-site"), GOOD], 403)]
+#[case(Method::GET, "/page/data", &[("sec-fetch-site", "cross-site"), VALID_TOKEN], 403)]
+#[case(Method::GET, "/page/session", &[("sec-fetch-site", "same-site"), VALID_TOKEN], 403)]
 #[case(Method::GET, "/page/data", &[], 401)]
 #[case(Method::GET, "/page/events", &[], 401)]
 #[case(Method::GET, "/page/reconciles", &[], 401)]
@@ -140,27 +140,27 @@ const GOOD: (&str, &str) = ("authorization", "Bearer good");
 #[case(Method::GET, "/page/object/services/demo/hello", &[], 401)]
 #[case(Method::GET, "/page/link", &[], 401)]
 #[case(Method::GET, "/page/timeline/demo/hello", &[], 401)]
-#[case(Method::GET, "/page/timeline/demo/hello", &[("sec-fetch-site", "cross-site"), GOOD], 403)]
-#[case(Method::GET, "/page/timeline/demo/hello", &[GOOD], 200)]
-#[case(Method::GET, "/page/timeline/demo/a%2Fb", &[GOOD], 400)]
-#[case(Method::GET, "/page/timeline/demo/hello?start=2&end=1", &[GOOD], 400)]
+#[case(Method::GET, "/page/timeline/demo/hello", &[("sec-fetch-site", "cross-site"), VALID_TOKEN], 403)]
+#[case(Method::GET, "/page/timeline/demo/hello", &[VALID_TOKEN], 200)]
+#[case(Method::GET, "/page/timeline/demo/a%2Fb", &[VALID_TOKEN], 400)]
+#[case(Method::GET, "/page/timeline/demo/hello?start=2&end=1", &[VALID_TOKEN], 400)]
 #[case(Method::GET, "/page/session", &[], 401)]
 #[case(Method::GET, "/page/data", &[("authorization", "Bearer bad")], 401)]
-#[case(Method::GET, "/page/data", &[GOOD], 200)]
-#[case(Method::GET, "/page/reconciles?after=x", &[GOOD], 400)]
-#[case(Method::GET, "/page/object/secrets/demo/hello", &[GOOD], 404)]
-#[case(Method::GET, "/page/object/services/demo/missing", &[GOOD], 404)]
-#[case(Method::GET, "/page/service/demo/a%2Fb", &[GOOD], 400)]
-#[case(Method::GET, "/page/explain/service/demo/hello", &[GOOD], 404)]
+#[case(Method::GET, "/page/data", &[VALID_TOKEN], 200)]
+#[case(Method::GET, "/page/reconciles?after=x", &[VALID_TOKEN], 400)]
+#[case(Method::GET, "/page/object/secrets/demo/hello", &[VALID_TOKEN], 404)]
+#[case(Method::GET, "/page/object/services/demo/missing", &[VALID_TOKEN], 404)]
+#[case(Method::GET, "/page/service/demo/a%2Fb", &[VALID_TOKEN], 400)]
+#[case(Method::GET, "/page/explain/service/demo/hello", &[VALID_TOKEN], 404)]
 #[tokio::test]
 async fn every_response_has_the_security_headers(
     #[case] method: Method,
     #[case] path: &str,
-    #[case] sent: &[(&str, &str)],
+    #[case] request_headers: &[(&str, &str)],
     #[case] code: u16,
 ) {
     let (page, _) = page();
-    let response = send(&page, method, path, sent).await;
+    let response = send(&page, method, path, request_headers).await;
     assert_eq!(response.status().as_u16(), code);
     let headers = response.headers();
     let policy = headers["content-security-policy"].to_str().unwrap();
@@ -189,7 +189,7 @@ async fn a_file_with_a_matching_etag_is_not_sent_again() {
 #[tokio::test]
 async fn a_link_creates_one_session_and_does_not_reveal_the_token() {
     let (page, _) = page();
-    let (code, link) = get(&page, "/page/link", &[GOOD]).await;
+    let (code, link) = get(&page, "/page/link", &[VALID_TOKEN]).await;
     let link = link.as_str().unwrap().trim().to_owned();
     let key = link.strip_prefix("https://127.0.0.1:6443/page/#key=").unwrap();
     assert!(code == 200 && key.len() == 64 && !link.contains("good"), "{link}");
@@ -212,11 +212,11 @@ async fn a_link_creates_one_session_and_does_not_reveal_the_token() {
 async fn a_service_and_an_object_are_shown_without_managed_fields() {
     let (page, _) = page();
     let metadata = json!({"namespace": "demo", "name": "hello", "resourceVersion": "1"});
-    let (code, view) = get(&page, "/page/service/demo/hello", &[GOOD]).await;
+    let (code, view) = get(&page, "/page/service/demo/hello", &[VALID_TOKEN]).await;
     assert_eq!((code, &view["object"]["metadata"], &view["slices"]), (200, &metadata, &json!([])));
-    let (code, object) = get(&page, "/page/object/services/demo/hello", &[GOOD]).await;
+    let (code, object) = get(&page, "/page/object/services/demo/hello", &[VALID_TOKEN]).await;
     assert_eq!((code, &object["metadata"]), (200, &metadata));
-    let (code, view) = get(&page, "/page/service/demo/missing", &[GOOD]).await;
+    let (code, view) = get(&page, "/page/service/demo/missing", &[VALID_TOKEN]).await;
     assert_eq!((code, &view["object"]), (200, &Value::Null));
 }
 
@@ -234,10 +234,10 @@ async fn events(body: &mut Body, until: &str) -> String {
 async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
     let (page, requests) = page();
     assert_eq!(requests.lists.load(Relaxed), 0, "there is no viewer");
-    let mut viewer = send(&page, Method::GET, "/page/events", &[GOOD]).await.into_body();
+    let mut viewer = send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.into_body();
     assert!(events(&mut viewer, "begin").await.starts_with("event: anew"));
     events(&mut viewer, "too many changes").await;
-    let (_, all) = get(&page, "/page/data", &[GOOD]).await;
+    let (_, all) = get(&page, "/page/data", &[VALID_TOKEN]).await;
     assert_eq!(all["rows"]["services"][0]["name"], "hello");
     assert_eq!(all["kinds"]["services"]["state"], "current");
     assert_eq!(all["kinds"]["nodeports"]["state"], "absent");
@@ -250,12 +250,12 @@ async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
     );
     drop(viewer);
     tokio::time::sleep(Duration::from_secs(50)).await;
-    get(&page, "/page/data", &[GOOD]).await;
+    get(&page, "/page/data", &[VALID_TOKEN]).await;
     tokio::time::sleep(Duration::from_secs(50)).await;
     assert_eq!(requests.lists.load(Relaxed), 1, "a request keeps the watches running");
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(requests.watches.load(Relaxed), 0, "the last viewer has left");
-    get(&page, "/page/data", &[GOOD]).await;
+    get(&page, "/page/data", &[VALID_TOKEN]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(requests.lists.load(Relaxed), 2, "the watches start again");
 }
@@ -263,16 +263,16 @@ async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
 #[tokio::test]
 async fn log_lines_are_pushed_to_viewers() {
     let (page, _) = page();
-    let mut viewer = send(&page, Method::GET, "/page/events", &[GOOD]).await.into_body();
+    let mut viewer = send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.into_body();
     events(&mut viewer, "begin").await;
     let fields = |writes: u64| serde_json::Map::from_iter([("writes".to_owned(), Value::from(writes))]);
     page.shared.reconciles.record(1, "INFO", fields(1));
     page.shared.reconciles.record(2, "INFO", fields(2));
     let pushed = events(&mut viewer, "\"writes\":2").await;
     assert!(pushed.contains("event: reconciles") && pushed.contains("\"writes\":1"), "{pushed}");
-    let (_, lines) = get(&page, "/page/reconciles?after=1", &[GOOD]).await;
+    let (_, lines) = get(&page, "/page/reconciles?after=1", &[VALID_TOKEN]).await;
     assert_eq!(lines, json!([{"n": 2, "at": 2, "level": "INFO", "fields": {"writes": 2}}]));
-    let (_, lines) = get(&page, "/page/reconciles?through=1", &[GOOD]).await;
+    let (_, lines) = get(&page, "/page/reconciles?through=1", &[VALID_TOKEN]).await;
     assert_eq!(lines, json!([{"n": 1, "at": 1, "level": "INFO", "fields": {"writes": 1}}]));
 }
 
@@ -281,12 +281,12 @@ async fn viewers_over_the_limit_are_rejected() {
     let (page, _) = page();
     let mut viewers = Vec::new();
     for _ in 0..live::MAX_VIEWERS {
-        viewers.push(send(&page, Method::GET, "/page/events", &[GOOD]).await);
+        viewers.push(send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await);
     }
     assert_eq!(
-        send(&page, Method::GET, "/page/events", &[GOOD]).await.status(),
+        send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.status(),
         StatusCode::SERVICE_UNAVAILABLE
     );
     viewers.pop();
-    assert_eq!(send(&page, Method::GET, "/page/events", &[GOOD]).await.status(), StatusCode::OK);
+    assert_eq!(send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.status(), StatusCode::OK);
 }

@@ -24,7 +24,7 @@ impl SliceLimits {
         Self { selected, mirrored }
     }
 
-    fn of(self, manager: Option<&str>) -> usize {
+    fn for_manager(self, manager: Option<&str>) -> usize {
         match manager {
             Some(SLICE_MANAGER) => self.selected,
             Some(MIRROR_MANAGER) => self.mirrored,
@@ -90,7 +90,7 @@ pub(crate) fn service(object: Option<Value>, mut slices: Vec<Slice>, limits: Sli
 fn slice(slice: Slice, limits: SliceLimits) -> SliceView {
     SliceView {
         manager: slice.manager().map(str::to_owned),
-        limit: limits.of(slice.manager()),
+        limit: limits.for_manager(slice.manager()),
         ports: serde_json::to_value(&slice.ports).unwrap_or_default(),
         endpoints: slice.endpoints.into_iter().map(endpoint).collect(),
         name: slice.metadata.name.unwrap_or_default(),
@@ -103,7 +103,7 @@ fn endpoint(endpoint: Endpoint) -> EndpointView {
     let hints = endpoint.hints.unwrap_or_default();
     EndpointView {
         address: endpoint.addresses.into_iter().next().unwrap_or_default(),
-        condition: endpoint.conditions.meaning(),
+        condition: endpoint.conditions.summarize(),
         zone: endpoint.zone,
         node: endpoint.node_name,
         target: endpoint.target_ref.map(|target| {

@@ -9,7 +9,7 @@ use service_controllers_runtime::controller::{Controller, ControllerId};
 ///
 /// The caller of a failed request logs the failure with more context than the client and TLS libraries provide. kube-runtime's span around
 /// each reconcile would repeat the object's name in front of every line.
-const LOGGED_BY_CALLER: &str =
+const SILENCED_LIBRARY_TARGETS: &str =
     "kube_client::client=off,rustls_platform_verifier=off,kube_runtime::controller=warn";
 /// The prefixes of our own log targets.
 const OWN_TARGET_PREFIXES: [&str; 8] = [
@@ -139,14 +139,14 @@ pub(crate) struct AllLevels {
 
 impl AllLevels {
     pub(crate) fn filter(&self, quiet: bool) -> String {
-        let mut filter = general(self.all, quiet);
+        let mut filter = global_filter(self.all, quiet);
         if !self.of.is_empty() {
             // One target can be a prefix of another, so the filter sets a level for every controller's target.
             for controller in ControllerId::all() {
-                let level = self
-                    .of
-                    .get(&controller)
-                    .map_or_else(|| own_target_level(self.all, quiet), |own| own_target_level(*own, false));
+                let level = self.of.get(&controller).map_or_else(
+                    || own_target_level(self.all, quiet),
+                    |controller_level| own_target_level(*controller_level, false),
+                );
                 filter.extend([",", controller.names().target, "=", level]);
             }
         }
@@ -165,20 +165,20 @@ const fn own_target_level(verbosity: u8, quiet: bool) -> &'static str {
 }
 
 /// The filter for a verbosity. Libraries are one step quieter than our own code.
-fn general(verbosity: u8, quiet: bool) -> String {
-    let below = match verbosity {
+fn global_filter(verbosity: u8, quiet: bool) -> String {
+    let library_levels = match verbosity {
         0..=3 => "warn",
         4..=5 => "info",
         // HTTP and TLS frames are logged only at the highest levels.
         6..=7 => "debug,h2=info,hyper=info,hyper_util=info,rustls=info,tower=info",
         _ => return "trace".to_owned(),
     };
-    let own: String = OWN_TARGET_PREFIXES
+    let project_levels: String = OWN_TARGET_PREFIXES
         .iter()
         .flat_map(|root| [",", root, "=", own_target_level(verbosity, quiet)])
         .collect();
-    let silenced = if verbosity < 6 { format!(",{LOGGED_BY_CALLER}") } else { String::new() };
-    format!("{below}{silenced}{own}")
+    let silenced = if verbosity < 6 { format!(",{SILENCED_LIBRARY_TARGETS}") } else { String::new() };
+    format!("{library_levels}{silenced}{project_levels}")
 }
 
 #[cfg(test)]
@@ -203,7 +203,7 @@ mod tests {
     fn a_failed_request_is_logged_once_below_level_six() {
         for (all, logged_twice) in [(0, false), (5, false), (6, true)] {
             let filter = Levels { all, of: BTreeMap::new() }.filter(false);
-            assert_eq!(!filter.contains(LOGGED_BY_CALLER), logged_twice, "{filter}");
+            assert_eq!(!filter.contains(SILENCED_LIBRARY_TARGETS), logged_twice, "{filter}");
         }
     }
 

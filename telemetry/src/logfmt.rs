@@ -144,7 +144,7 @@ pub fn unquoted(text: &str) -> Option<(String, &str)> {
                 't' => value.push('\t'),
                 '0' => value.push('\0'),
                 c @ ('"' | '\\' | '\'') => value.push(c),
-                'u' => value.push(escaped(&mut chars)?),
+                'u' => value.push(parse_unicode_escape(&mut chars)?),
                 _ => return None,
             },
             c => value.push(c),
@@ -153,7 +153,7 @@ pub fn unquoted(text: &str) -> Option<(String, &str)> {
 }
 
 /// Parses the code point after `\u`: either four hex digits, or up to six in braces, as Rust writes it.
-fn escaped(chars: &mut std::str::Chars<'_>) -> Option<char> {
+fn parse_unicode_escape(chars: &mut std::str::Chars<'_>) -> Option<char> {
     let text = chars.as_str();
     let (digits, rest) = match text.strip_prefix('{') {
         Some(braced) => braced.split_once('}')?,

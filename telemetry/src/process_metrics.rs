@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_process_is_measured() {
+    fn process_metrics_are_exported_with_plausible_values() {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(ProcessMetrics));
         let text = exposition(&registry).unwrap();

@@ -118,8 +118,8 @@ pub fn start_with(
     quiet: bool,
     page: Option<&Reconciles>,
 ) -> Result<Verbosity, TraceError> {
-    let original = logging.vmodule.iter().map(|own| (own.controller.into(), own.level));
-    let of = original.chain(more.iter().map(|own| (own.controller, own.level))).collect();
+    let original = logging.vmodule.iter().map(|entry| (entry.controller.into(), entry.level));
+    let of = original.chain(more.iter().map(|entry| (entry.controller, entry.level))).collect();
     let levels = AllLevels { all: logging.verbosity, of };
     let filter = match std::env::var(FILTER_VARIABLE) {
         Ok(text) => EnvFilter::try_new(text)?,

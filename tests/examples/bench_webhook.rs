@@ -27,7 +27,7 @@ use tokio::{process::Command, task::JoinSet, time::sleep_until};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
+const PROJECT_API_PATH: &str = "/apis/service-control-plane.io/v1alpha1";
 const NAMESPACE: &str = "default";
 const CONNECTIONS: usize = 16;
 const RATE: u32 = 500;
@@ -72,7 +72,7 @@ async fn start(binary: &str, lab: &Lab, dir: &Path) -> Outcome<(Process, String)
 async fn measure(binary: &str, services: usize) -> Outcome<()> {
     let lab = Lab::start(binary, &["10.96.0.0/12"], "30000-32767").await?;
     send_all(&lab.server.target, creations(NAMESPACE, "f", 0..services), 8).await?;
-    lab.client.call("POST", &format!("{OWN}/servicepools"), &pool()).await?;
+    lab.client.call("POST", &format!("{PROJECT_API_PATH}/servicepools"), &pool()).await?;
     let dir = tempfile::tempdir()?;
     let (process, url) = start(binary, &lab, dir.path()).await?;
     let target = Target::new(&url, tls::trusting_any_server()?, None)?;
@@ -91,22 +91,22 @@ async fn measure(binary: &str, services: usize) -> Outcome<()> {
         tasks.spawn(async move {
             let begun = Instant::now();
             let (code, response) = client.call("POST", "/mutate", &admission_review(i)).await?;
-            let steered = code == 200 && response["response"]["patch"].is_string();
-            Ok::<_, service_tests::servers::http::HttpError>((begun.elapsed(), steered))
+            let patched = code == 200 && response["response"]["patch"].is_string();
+            Ok::<_, service_tests::servers::http::HttpError>((begun.elapsed(), patched))
         });
     }
     let mut times = Vec::new();
-    let mut steered = 0;
+    let mut patched = 0;
     while let Some(done) = tasks.join_next().await {
-        let (time, is_steered) = done??;
+        let (time, is_patched) = done??;
         times.push(time);
-        steered += u32::from(is_steered);
+        patched += u32::from(is_patched);
     }
     times.sort_unstable();
     let cpu = usage::cpu(pid)?.saturating_sub(before);
     let millis = |time: Duration| time.as_secs_f64() * 1e3;
     println!(
-        "| {services} | {steered}/{REQUESTS} | {:.2} | {:.2} | {:.3} | {:.0} |",
+        "| {services} | {patched}/{REQUESTS} | {:.2} | {:.2} | {:.3} | {:.0} |",
         millis(percentile(&times, 0.5)),
         millis(percentile(&times, 0.99)),
         millis(cpu) / f64::from(REQUESTS),

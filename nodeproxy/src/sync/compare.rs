@@ -24,7 +24,7 @@ use crate::{
 const OBSOLETE_CHAINS: [&str; 3] = ["filter-prerouting", "filter-output-post-dnat", "mark-for-masquerade"];
 
 /// Fails if neither this proxy nor kube-proxy created the table, or if a process has locked it.
-pub(super) fn check_ours(snapshot: &Snapshot, family: Family) -> Result<(), RunError> {
+pub(super) fn check_table_owner(snapshot: &Snapshot, family: Family) -> Result<(), RunError> {
     let foreign = |why: String| Err(RunError::Foreign { family: family_word(family), why });
     match &snapshot.table {
         Some((_, true)) => foreign("a running process owns it".to_owned()),
@@ -78,8 +78,8 @@ pub(super) struct Leftovers {
 
 /// A comparison of the planned table with the kernel's table.
 ///
-/// No Service is interrupted if the steps are applied in this order: `base`, `service` for each Service, `leave_shared_layout`, and
-/// `leftovers`.
+/// No Service is interrupted if the steps are applied in this order: `base_steps`, `service_steps` for each Service,
+/// `leave_shared_layout`, and `leftovers`.
 #[derive(Clone, Copy)]
 pub(super) struct Comparison<'a> {
     pub planned: &'a Table,
@@ -89,7 +89,7 @@ pub(super) struct Comparison<'a> {
 
 impl Comparison<'_> {
     /// Returns the steps that create or correct the table, its fixed sets, and the chains that belong to no Service.
-    pub(super) fn base(self) -> Vec<Step> {
+    pub(super) fn base_steps(self) -> Vec<Step> {
         let mut phases = Phases::default();
         if self.actual.table.is_none() {
             phases.declarations.push(Op::AddTable.into());
@@ -101,11 +101,11 @@ impl Comparison<'_> {
             phases.declarations.extend(SharedSet::all().filter(|set| missing(set.name())).map(Step::AddSet));
             for chain in capacity.chains() {
                 let rules = Step::shared_rules(&chain.name, chain.rules).collect();
-                self.chain(&Chain::new(chain.name, []), rules, false, &mut phases);
+                self.add_chain_steps(&Chain::new(chain.name, []), rules, false, &mut phases);
             }
         }
-        self.base_chains(false, &mut phases);
-        self.elements(&self.planned.base().elements, &mut phases);
+        self.add_base_chain_steps(false, &mut phases);
+        self.add_element_steps(&self.planned.base().elements, &mut phases);
         phases.into_steps()
     }
 
@@ -113,21 +113,22 @@ impl Comparison<'_> {
     /// has its own chains.
     pub(super) fn leave_shared_layout(self) -> Vec<Step> {
         let mut phases = Phases::default();
-        self.base_chains(true, &mut phases);
+        self.add_base_chain_steps(true, &mut phases);
         phases.into_steps()
     }
 
-    fn base_chains(self, deferred: bool, phases: &mut Phases) {
-        let leaving = self.planned.capacity.is_none() && self.actual.chains.contains_key(ENTRY_CHAIN);
+    fn add_base_chain_steps(self, deferred: bool, phases: &mut Phases) {
+        let leaves_shared_layout =
+            self.planned.capacity.is_none() && self.actual.chains.contains_key(ENTRY_CHAIN);
         for chain in &self.planned.base().chains {
-            if deferred == (leaving && NAT_ENTRY_CHAINS.contains(&&*chain.name)) {
-                self.chain(chain, Step::rules(chain, Scheduler::Random).collect(), false, phases);
+            if deferred == (leaves_shared_layout && NAT_ENTRY_CHAINS.contains(&&*chain.name)) {
+                self.add_chain_steps(chain, Step::rules(chain, Scheduler::Random).collect(), false, phases);
             }
         }
     }
 
     /// Returns the steps that create or correct everything that one Service needs. No other Service depends on these steps.
-    pub(super) fn service(self, key: &ServiceKey) -> Vec<Step> {
+    pub(super) fn service_steps(self, key: &ServiceKey) -> Vec<Step> {
         let Some(part) = self.planned.part(key) else { return Vec::new() };
         let mut phases = Phases::default();
         let mut recreated = false;
@@ -149,9 +150,9 @@ impl Comparison<'_> {
                 Some(affinity) => Step::shared_rules(&chain.name, affinity.rules()).collect(),
                 None => Step::rules(chain, part.scheduler).collect(),
             };
-            self.chain(chain, rules, recreated, &mut phases);
+            self.add_chain_steps(chain, rules, recreated, &mut phases);
         }
-        self.elements(&part.rules.fragment.elements, &mut phases);
+        self.add_element_steps(&part.rules.fragment.elements, &mut phases);
         for route in &part.shared.routes {
             if self.planned.route(route.frontend).is_some_and(|owner| owner.service == *key) {
                 phases.contents.extend(Step::entries(
@@ -167,18 +168,18 @@ impl Comparison<'_> {
     /// The chains of a traffic policy that a Service no longer has. The rules in those chains would keep the Service's affinity sets from
     /// being deleted.
     fn unplanned_policy_chains(self, planned: &[Chain]) -> impl Iterator<Item = Name> {
-        let siblings = planned.iter().filter_map(|chain| match chain.name.split_once('-')? {
+        let other_policy_chains = planned.iter().filter_map(|chain| match chain.name.split_once('-')? {
             ("service", port) => Some(Name::from(format!("local-{port}"))),
             ("local", port) => Some(Name::from(format!("service-{port}"))),
             _ => None,
         });
-        siblings.filter(move |name| {
+        other_policy_chains.filter(move |name| {
             self.actual.chains.contains_key(name) && planned.iter().all(|chain| chain.name != *name)
         })
     }
 
     /// Adds the steps that give `chain` these rules. With `rewrite`, the rules are replaced even if the kernel already has the same rules.
-    fn chain(self, chain: &Chain, rules: Vec<Step>, rewrite: bool, phases: &mut Phases) {
+    fn add_chain_steps(self, chain: &Chain, rules: Vec<Step>, rewrite: bool, phases: &mut Phases) {
         match self.actual.chains.get(&chain.name) {
             None => phases.declarations.push(add_chain(chain).into()),
             // The hook and priority of a chain cannot be changed.
@@ -189,10 +190,14 @@ impl Comparison<'_> {
                 phases.declarations.push(add_chain(chain).into());
             }
             Some(actual) => {
-                let lowered = rules.iter().filter_map(|rule| lower_step(rule, self.family));
+                let encoded_rules = rules.iter().filter_map(|rule| lower_step(rule, self.family));
                 if !rewrite
                     && actual.rules.len() == rules.len()
-                    && actual.rules.iter().zip(lowered).all(|(actual, rule)| actual.is(&rule, self.actual))
+                    && actual
+                        .rules
+                        .iter()
+                        .zip(encoded_rules)
+                        .all(|(actual, rule)| actual.is(&rule, self.actual))
                 {
                     return;
                 }
@@ -204,11 +209,11 @@ impl Comparison<'_> {
         phases.contents.extend(rules);
     }
 
-    fn elements(self, elements: &[Element], phases: &mut Phases) {
+    fn add_element_steps(self, elements: &[Element], phases: &mut Phases) {
         for element in elements {
-            let slot = (element.container, element.key);
-            let actual = self.actual.elements.get(&slot);
-            if self.planned.element(slot) == Some(element)
+            let element_key = (element.container, element.key);
+            let actual = self.actual.elements.get(&element_key);
+            if self.planned.element(element_key) == Some(element)
                 && actual.is_none_or(|actual| *actual != raw_element(element))
             {
                 phases.contents.extend(actual.map(|_| Step::Op(Op::DeleteElement(element.clone()))));
@@ -218,12 +223,12 @@ impl Comparison<'_> {
     }
 
     /// The UDP frontends that the kernel still translates, but that are not in the plan.
-    pub(super) fn removed_fronts(self) -> Vec<Front> {
-        let served = [Container::ServiceIps, Container::ServiceNodePorts];
-        let elements = self.actual.elements.keys().filter(|(container, _)| served.contains(container));
+    pub(super) fn removed_frontends(self) -> Vec<Front> {
+        let service_maps = [Container::ServiceIps, Container::ServiceNodePorts];
+        let elements = self.actual.elements.keys().filter(|(container, _)| service_maps.contains(container));
         let planned = |key| {
             self.planned.route(key).is_some()
-                || served.iter().any(|of| self.planned.element((*of, key)).is_some())
+                || service_maps.iter().any(|service_map| self.planned.element((*service_map, key)).is_some())
         };
         (elements.map(|(_, key)| key).chain(self.actual.entries.keys()))
             .filter_map(|&key| Front::of(key, self.family).filter(|_| !planned(key)))
@@ -231,7 +236,8 @@ impl Comparison<'_> {
     }
 
     pub(super) fn leftovers(self) -> Leftovers {
-        let elements = self.actual.elements.keys().filter(|slot| self.planned.element(**slot).is_none());
+        let elements =
+            self.actual.elements.keys().filter(|element_key| self.planned.element(**element_key).is_none());
         let mut steps: Vec<Step> = elements
             .map(|&(container, key)| {
                 Op::DeleteElement(Element { container, key, verdict: None, comment: None }).into()
@@ -243,9 +249,10 @@ impl Comparison<'_> {
                 steps.extend(Step::entries(*frontend, entries, &[]));
             }
         }
-        let fixed = self.planned.capacity.into_iter().flat_map(Capacity::chains).map(|chain| chain.name);
+        let shared_map_chains =
+            self.planned.capacity.into_iter().flat_map(Capacity::chains).map(|chain| chain.name);
         let chains: HashSet<Name> =
-            self.planned.chains().map(|chain| chain.name.clone()).chain(fixed).collect();
+            self.planned.chains().map(|chain| chain.name.clone()).chain(shared_map_chains).collect();
         let (mut stale_chains, mut endpoint_chains) = (Vec::new(), Vec::new());
         for (name, chain) in &self.actual.chains {
             if chains.contains(name) || !(names::of_service(name) || OBSOLETE_CHAINS.contains(&&**name)) {

@@ -10,7 +10,7 @@ use service_api::address::Family;
 
 use super::{
     known::{Known, empty_table},
-    writer::{STEPS, Writer},
+    writer::{STEPS_PER_TRANSACTION, Writer},
 };
 use crate::{
     conntrack::Front,
@@ -35,7 +35,7 @@ const LONGEST_TABLE_RETRY: Duration = Duration::from_secs(30);
 const REPAIR_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum time from one full sync to a repair if nftables notifications were lost. A program that rewrites large tables causes such
 /// losses regularly.
-const PRECAUTION_INTERVAL: Duration = Duration::from_secs(10);
+const UNCERTAIN_REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Exponential backoff.
 #[derive(Debug, Clone, Copy)]
@@ -72,19 +72,19 @@ pub(super) struct FamilySync {
     pub support: Support,
     /// Whether the chains that all Services share may be out of date.
     pub base_changed: bool,
-    pub waiting: BTreeSet<ServiceKey>,
+    pub pending_services: BTreeSet<ServiceKey>,
     pub rejected: BTreeMap<ServiceKey, Retry>,
     /// Empty chains to delete, and since when they have been unused.
-    pub stale: HashMap<Name, Instant>,
+    pub unused_chains: HashMap<Name, Instant>,
     /// UDP frontends that a full sync found in the kernel and removed.
-    pub removed_fronts: BTreeSet<Front>,
+    pub removed_frontends: BTreeSet<Front>,
     /// Whether the kernel's table must be read before anything else is written.
     pub needs_full_sync: bool,
     /// When the last successful full sync began.
     pub last_full_sync: Option<Instant>,
     /// When to start a full sync because another process may have changed the table. Incremental updates continue until then.
     pub repair_at: Option<Instant>,
-    pub stopped: Option<Retry>,
+    pub table_retry: Option<Retry>,
 }
 
 impl FamilySync {
@@ -98,31 +98,31 @@ impl FamilySync {
             table,
             support: Support::Unknown,
             base_changed: true,
-            waiting: BTreeSet::new(),
+            pending_services: BTreeSet::new(),
             rejected: BTreeMap::new(),
-            stale: HashMap::new(),
-            removed_fronts: BTreeSet::new(),
+            unused_chains: HashMap::new(),
+            removed_frontends: BTreeSet::new(),
             needs_full_sync: true,
             last_full_sync: None,
             repair_at: None,
-            stopped: None,
+            table_retry: None,
         }
     }
 
     pub(super) fn is_settled(&self) -> bool {
-        self.is_skipped() || (!self.needs_full_sync && !self.base_changed && self.waiting.is_empty())
+        self.is_skipped() || (!self.needs_full_sync && !self.base_changed && self.pending_services.is_empty())
     }
 
-    pub(super) fn ready(&self, now: Instant) -> bool {
-        !self.is_skipped() && self.stopped.is_none_or(|retry| retry.at <= now)
+    pub(super) fn may_sync(&self, now: Instant) -> bool {
+        !self.is_skipped() && self.table_retry.is_none_or(|retry| retry.at <= now)
     }
 
-    pub(super) fn due(&self) -> Option<Instant> {
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
         if self.needs_full_sync {
-            return self.stopped.map(|retry| retry.at).into_iter().chain(self.repair_at).min();
+            return self.table_retry.map(|retry| retry.at).into_iter().chain(self.repair_at).min();
         }
-        let stale = self.stale.values().map(|since| *since + UNUSED_CHAIN_GRACE);
-        let rejected = self.rejected.iter().filter(|(key, _)| !self.waiting.contains(*key));
+        let stale = self.unused_chains.values().map(|since| *since + UNUSED_CHAIN_GRACE);
+        let rejected = self.rejected.iter().filter(|(key, _)| !self.pending_services.contains(*key));
         stale.chain(rejected.map(|(_, retry)| retry.at)).chain(self.repair_at).min()
     }
 
@@ -131,7 +131,7 @@ impl FamilySync {
         let interference = kernel.interference(self.family);
         let interval = match interference {
             None | Some(Interference::None) => return false,
-            Some(Interference::Possible) => PRECAUTION_INTERVAL,
+            Some(Interference::Possible) => UNCERTAIN_REPAIR_INTERVAL,
             Some(Interference::Certain) => REPAIR_INTERVAL,
         };
         let at = self.last_full_sync.map_or(now, |last| last + interval);
@@ -143,7 +143,7 @@ impl FamilySync {
         if self.repair_at.take_if(|at| *at <= now).is_some() {
             self.needs_full_sync = true;
             // The other process may have removed the cause of the error that stopped the sync.
-            if let Some(retry) = &mut self.stopped {
+            if let Some(retry) = &mut self.table_retry {
                 retry.at = retry.at.min(now + REPAIR_INTERVAL);
             }
         }
@@ -153,16 +153,16 @@ impl FamilySync {
     pub(super) fn update(&mut self, writer: &mut Writer<'_>, known: Known<'_>) -> Result<(), RunError> {
         if std::mem::take(&mut self.base_changed) {
             let mut change = Change::default();
-            self.table.set_base(known.base(&self.table, self.family), &mut change);
+            self.table.set_base(known.plan_base(&self.table, self.family), &mut change);
             let steps = self.table.steps(&change);
             writer.commit_or_split(&steps)?;
             self.track_stale_chains(writer, &steps, &change);
         }
         let (mut change, mut keys) = (Change::default(), Vec::new());
-        while change.len() < STEPS
-            && let Some(key) = self.waiting.pop_first()
+        while change.len() < STEPS_PER_TRANSACTION
+            && let Some(key) = self.pending_services.pop_first()
         {
-            self.table.update(&key, known.part(&key, &self.table, self.family), &mut change);
+            self.table.update(&key, known.plan_service(&key, &self.table, self.family), &mut change);
             keys.push(key);
         }
         self.write_change(writer, known, &keys, change)
@@ -177,7 +177,7 @@ impl FamilySync {
         change: Change,
     ) -> Result<(), RunError> {
         let steps = self.table.steps(&change);
-        let transactions = writer.report.transactions;
+        let transactions_before = writer.report.transactions;
         let result = if keys.len() == 1 { writer.commit_or_split(&steps) } else { writer.commit(&steps) };
         let Err(error) = result else {
             for key in keys {
@@ -192,14 +192,14 @@ impl FamilySync {
         }
         if let [key] = keys {
             // A change that was split into several transactions may be only partly applied.
-            self.needs_full_sync |= writer.report.transactions > transactions;
+            self.needs_full_sync |= writer.report.transactions > transactions_before;
             self.record_rejection(key, error, writer);
             return Ok(());
         }
         keys.chunks(keys.len().div_ceil(2)).try_for_each(|half| {
             let mut change = Change::default();
             for key in half {
-                self.table.update(key, known.part(key, &self.table, self.family), &mut change);
+                self.table.update(key, known.plan_service(key, &self.table, self.family), &mut change);
             }
             self.write_change(writer, known, half, change)
         })
@@ -222,12 +222,12 @@ impl FamilySync {
     }
 
     /// Records an error after which the contents of the kernel's table are unknown.
-    pub(super) fn stop(&mut self, error: RunError, writer: &mut Writer<'_>) {
+    pub(super) fn record_sync_failure(&mut self, error: RunError, writer: &mut Writer<'_>) {
         self.needs_full_sync = true;
-        self.stopped = Some(if error.asks_for_a_look() && self.stopped.is_none() {
+        self.table_retry = Some(if error.asks_for_a_look() && self.table_retry.is_none() {
             Retry { at: writer.now, wait: FIRST_RETRY / 2 }
         } else {
-            Retry::after(self.stopped, writer.now, LONGEST_TABLE_RETRY)
+            Retry::after(self.table_retry, writer.now, LONGEST_TABLE_RETRY)
         });
         writer.report.stopped.get_or_insert(error);
     }
@@ -236,29 +236,29 @@ impl FamilySync {
     fn track_stale_chains(&mut self, writer: &mut Writer<'_>, steps: &[Step], change: &Change) {
         for step in steps {
             if let Step::Op(Op::AddChain(chain)) = step {
-                self.stale.remove(&chain.name);
+                self.unused_chains.remove(&chain.name);
             }
         }
-        self.retire(writer, change.stale());
+        self.schedule_chain_deletion(writer, change.stale());
     }
 
     /// Schedules the deletion of chains that were just flushed. Endpoint chains are deleted now if the kernel allows it.
-    fn retire(&mut self, writer: &mut Writer<'_>, chains: &[Name]) {
+    fn schedule_chain_deletion(&mut self, writer: &mut Writer<'_>, chains: &[Name]) {
         let endpoints = chains.iter().filter(|name| names::of_endpoint(name));
         let steps: Vec<Step> = endpoints.map(|name| Op::DeleteChain(name.clone()).into()).collect();
         let deleted = writer.commit(&steps).is_ok();
-        let left = chains.iter().filter(|name| !(deleted && names::of_endpoint(name)));
-        self.stale.extend(left.map(|name| (name.clone(), writer.now)));
+        let remaining = chains.iter().filter(|name| !(deleted && names::of_endpoint(name)));
+        self.unused_chains.extend(remaining.map(|name| (name.clone(), writer.now)));
     }
 
     /// Deletes the chains that have been unused for long enough.
-    pub(super) fn sweep(&mut self, writer: &mut Writer<'_>) {
+    pub(super) fn delete_unused_chains(&mut self, writer: &mut Writer<'_>) {
         let due: Vec<Name> = self
-            .stale
+            .unused_chains
             .extract_if(|_, since| *since + UNUSED_CHAIN_GRACE <= writer.now)
             .map(|(name, _)| name)
             .collect();
-        for names in due.chunks(STEPS) {
+        for names in due.chunks(STEPS_PER_TRANSACTION) {
             self.delete_chains(writer, names);
         }
     }
@@ -269,7 +269,7 @@ impl FamilySync {
             (Err(RunError::Differs { source, .. }), [name])
                 if source.kind() != std::io::ErrorKind::NotFound =>
             {
-                self.stale.insert(name.clone(), writer.now);
+                self.unused_chains.insert(name.clone(), writer.now);
             }
             (Ok(()), _) | (_, [_]) => {}
             // After interference, the full sync that follows finds the remaining chains.

@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use super::{
-    compare::{Comparison, Leftovers, check_ours, set_types_match},
+    compare::{Comparison, Leftovers, check_table_owner, set_types_match},
     family::FamilySync,
     known::Known,
-    writer::{STEPS, Writer},
+    writer::{STEPS_PER_TRANSACTION, Writer},
 };
 use crate::{
     endpoint::ServiceKey,
@@ -18,20 +18,20 @@ impl FamilySync {
     pub(super) fn full_sync(&mut self, writer: &mut Writer<'_>, known: Known<'_>) -> Result<(), RunError> {
         self.check_support(writer.kernel, known)?;
         if self.is_skipped() {
-            self.stopped = None;
+            self.table_retry = None;
             return Ok(());
         }
-        let steps = writer.report.steps;
-        let rejected = writer.report.refused.len();
+        let steps_before = writer.report.steps;
+        let rejections_before = writer.report.refused.len();
         let actual = self.read(writer)?;
         self.table.routes_loopback = writer.kernel.routes_loopback();
         self.plan_all(known, &actual);
-        self.removed_fronts.extend(self.compare(&actual).removed_fronts());
-        writer.commit_or_split(&self.compare(&actual).base())?;
+        self.removed_frontends.extend(self.compare(&actual).removed_frontends());
+        writer.commit_or_split(&self.compare(&actual).base_steps())?;
         self.write_services(writer, &actual)?;
-        if writer.report.refused.len() > rejected {
+        if writer.report.refused.len() > rejections_before {
             // Other Services may take over the frontends of the rejected Services, so the next step compares again.
-            for (key, _) in &writer.report.refused[rejected..] {
+            for (key, _) in &writer.report.refused[rejections_before..] {
                 self.table.put(key, None);
             }
         } else {
@@ -40,10 +40,10 @@ impl FamilySync {
             self.needs_full_sync = false;
         }
         if actual.table.is_some() || self.last_full_sync.is_some() {
-            writer.report.put_right += writer.report.steps - steps;
+            writer.report.put_right += writer.report.steps - steps_before;
         }
         self.last_full_sync = Some(writer.now);
-        self.stopped = None;
+        self.table_retry = None;
         Ok(())
     }
 
@@ -59,7 +59,7 @@ impl FamilySync {
         self.repair_at = None;
         *writer.generation = Some(writer.kernel.generation()?);
         let actual = writer.kernel.read(family)?;
-        check_ours(&actual, family)?;
+        check_table_owner(&actual, family)?;
         if !set_types_match(&actual, family) {
             tracing::warn!(%family, "nftables table kube-proxy has sets of unexpected types; recreating it");
             writer.commit(&[Op::DeleteTable.into()])?;
@@ -79,19 +79,19 @@ impl FamilySync {
     ///
     /// A rejected Service keeps its last accepted rules. Incremental updates retry it.
     fn plan_all(&mut self, known: Known<'_>, actual: &Snapshot) {
-        self.table.set_base(known.base(&self.table, self.family), &mut Change::default());
+        self.table.set_base(known.plan_base(&self.table, self.family), &mut Change::default());
         if let Some(capacity) = &mut self.table.capacity {
             capacity.adopt(|name| actual.chains.contains_key(name));
         }
         self.rejected.retain(|key, _| known.cluster.service(key).is_some());
-        self.waiting.retain(|key| self.rejected.contains_key(key));
+        self.pending_services.retain(|key| self.rejected.contains_key(key));
         self.base_changed = false;
         let planned = self.table.services().map(|(key, _)| key);
         let deleted: Vec<ServiceKey> =
             planned.filter(|key| known.cluster.service(key).is_none()).cloned().collect();
         let keys = known.cluster.services().map(|(key, _)| key).chain(&deleted);
         for key in keys.filter(|key| !self.rejected.contains_key(*key)) {
-            let mut part = known.part(key, &self.table, self.family);
+            let mut part = known.plan_service(key, &self.table, self.family);
             if let Some(part) = &mut part {
                 let previous = actual.shared_part(&part.shared);
                 part.shared.inherit(&previous, &mut self.table.last_id);
@@ -103,8 +103,8 @@ impl FamilySync {
     fn remove_leftovers(&mut self, writer: &mut Writer<'_>, actual: &Snapshot) -> Result<(), RunError> {
         let Leftovers { references, endpoint_chains, sets, mut stale_chains } =
             self.compare(actual).leftovers();
-        references.chunks(STEPS).try_for_each(|steps| writer.commit_or_split(steps))?;
-        for names in endpoint_chains.chunks(STEPS / 2) {
+        references.chunks(STEPS_PER_TRANSACTION).try_for_each(|steps| writer.commit_or_split(steps))?;
+        for names in endpoint_chains.chunks(STEPS_PER_TRANSACTION / 2) {
             let steps = |op: fn(Name) -> Op| names.iter().cloned().map(op).map(Step::Op).collect::<Vec<_>>();
             let flush = steps(Op::FlushChain);
             // An older kernel may still hold a reference to the chains.
@@ -113,9 +113,9 @@ impl FamilySync {
                 stale_chains.extend_from_slice(names);
             }
         }
-        sets.chunks(STEPS).try_for_each(|steps| writer.commit_or_split(steps))?;
-        let since = |name| self.stale.get(name).copied().unwrap_or(writer.now);
-        self.stale = stale_chains.iter().map(|name| (name.clone(), since(name))).collect();
+        sets.chunks(STEPS_PER_TRANSACTION).try_for_each(|steps| writer.commit_or_split(steps))?;
+        let since = |name| self.unused_chains.get(name).copied().unwrap_or(writer.now);
+        self.unused_chains = stale_chains.iter().map(|name| (name.clone(), since(name))).collect();
         Ok(())
     }
 
@@ -126,11 +126,11 @@ impl FamilySync {
         let (mut steps, mut services) = (Vec::new(), Vec::new());
         for key in keys {
             let start = steps.len();
-            steps.extend(self.compare(actual).service(&key));
+            steps.extend(self.compare(actual).service_steps(&key));
             if steps.len() > start {
                 services.push((key, start..steps.len()));
             }
-            if steps.len() >= STEPS {
+            if steps.len() >= STEPS_PER_TRANSACTION {
                 self.write_batch(writer, &steps, &services)?;
                 steps.clear();
                 services.clear();

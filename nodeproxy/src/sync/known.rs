@@ -46,16 +46,16 @@ impl<'a> Known<'a> {
 
     /// Plans the shared chains and all Services into `table`, in that table's layout.
     pub fn plan_into(self, table: &mut Table, change: &mut Change, family: Family) {
-        table.set_base(self.base(table, family), change);
+        table.set_base(self.plan_base(table, family), change);
         // The order of the Services determines their affinity IDs.
         let mut keys: Vec<_> = self.cluster.services().map(|(key, _)| key).collect();
         keys.sort_unstable();
         for key in keys {
-            table.update(key, self.part(key, table, family), change);
+            table.update(key, self.plan_service(key, table, family), change);
         }
     }
 
-    pub(super) fn base(self, table: &Table, family: Family) -> Fragment {
+    pub(super) fn plan_base(self, table: &Table, family: Family) -> Fragment {
         let mut base = plan_base_in(
             layout_of(table),
             self.cluster.mode(),
@@ -71,9 +71,9 @@ impl<'a> Known<'a> {
         base
     }
 
-    pub(super) fn part(self, key: &ServiceKey, table: &Table, family: Family) -> Option<Part> {
+    pub(super) fn plan_service(self, key: &ServiceKey, table: &Table, family: Family) -> Option<Part> {
         let service = self.cluster.service(key).filter(|service| service.cluster_ip(family).is_some())?;
-        let (slices, unplaced) = (self.cluster.slices(key), self.cluster.unplaced(key));
+        let (slices, addresses_without_node) = (self.cluster.slices(key), self.cluster.unplaced(key));
         let scheduler = match self.cluster.scheduler(key) {
             Scheduler::SourceHash if table.missing.contains(&Feature::Hash) => Scheduler::Random,
             scheduler => scheduler,
@@ -81,17 +81,24 @@ impl<'a> Known<'a> {
         // Services cannot share a round-robin counter or a table of hash buckets, so a Service that needs either has its own chains in both
         // layouts.
         let layout = if scheduler == Scheduler::Random { layout_of(table) } else { RuleLayout::KubeProxy };
-        let (mut fragment, shared) =
-            plan_service_in(layout, self.cluster.mode(), key, service, slices, &unplaced, self.view(family));
+        let (mut fragment, shared) = plan_service_in(
+            layout,
+            self.cluster.mode(),
+            key,
+            service,
+            slices,
+            &addresses_without_node,
+            self.view(family),
+        );
         if scheduler == Scheduler::RoundRobin {
-            rotate_choices(&mut fragment, self.cluster.salt(key));
+            rotate_round_robin_targets(&mut fragment, self.cluster.salt(key));
         }
         (!fragment.elements.is_empty())
             .then(|| Part::new(ServiceRules { created: service.created, fragment }, shared, scheduler))
     }
 }
 
-fn rotate_choices(fragment: &mut Fragment, salt: u64) {
+fn rotate_round_robin_targets(fragment: &mut Fragment, salt: u64) {
     let rules = fragment.chains.iter_mut().flat_map(|chain| &mut chain.rules);
     for statement in rules.flat_map(|rule| &mut rule.statements) {
         match statement {

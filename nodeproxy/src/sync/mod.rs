@@ -81,18 +81,18 @@ impl<K: Kernel> Syncer<K> {
             if sync.needs_full_sync && sync.rejected.is_empty() {
                 continue;
             }
-            sync.waiting.extend(touched.services.iter().cloned());
+            sync.pending_services.extend(touched.services.iter().cloned());
             sync.base_changed |= touched.base || touched.everything;
             if touched.everything {
-                sync.waiting.extend(known.cluster.services().map(|(key, _)| key.clone()));
-                sync.waiting.extend(sync.table.services().map(|(key, _)| key.clone()));
+                sync.pending_services.extend(known.cluster.services().map(|(key, _)| key.clone()));
+                sync.pending_services.extend(sync.table.services().map(|(key, _)| key.clone()));
             }
         }
     }
 
     /// Whether [`Self::step`] has anything to do now.
     pub fn has_work(&self, now: Instant) -> bool {
-        self.families.iter().any(|sync| sync.ready(now) && !sync.is_settled())
+        self.families.iter().any(|sync| sync.may_sync(now) && !sync.is_settled())
     }
 
     /// Whether the kernel has everything that was planned, except the Services that it rejects.
@@ -116,40 +116,40 @@ impl<K: Kernel> Syncer<K> {
 
     /// Returns and resets the UDP frontends that full syncs removed. There may be no watch event for their Services.
     pub(crate) fn take_removed_fronts(&mut self) -> Vec<Front> {
-        self.families.iter_mut().flat_map(|sync| std::mem::take(&mut sync.removed_fronts)).collect()
+        self.families.iter_mut().flat_map(|sync| std::mem::take(&mut sync.removed_frontends)).collect()
     }
 
     /// When to call [`Self::overdue`] next.
     pub fn due(&self) -> Option<Instant> {
-        self.families.iter().filter_map(FamilySync::due).min()
+        self.families.iter().filter_map(FamilySync::next_deadline).min()
     }
 
     /// Does a full sync if one is needed, and otherwise writes as many waiting changes as fit into one transaction.
     pub fn step(&mut self, known: Known<'_>, now: Instant) -> Report {
-        self.write(now, |sync, writer| {
+        self.for_each_family(now, |sync, writer| {
             let result =
                 if sync.needs_full_sync { sync.full_sync(writer, known) } else { sync.update(writer, known) };
             if let Err(error) = result {
-                sync.stop(error, writer);
+                sync.record_sync_failure(error, writer);
             }
         })
     }
 
     /// Deletes unused chains, and queues the retries and repairs that are due.
     pub fn overdue(&mut self, now: Instant) -> Report {
-        self.write(now, |sync, writer| {
+        self.for_each_family(now, |sync, writer| {
             let due = sync.rejected.iter().filter(|(_, retry)| retry.at <= now);
-            sync.waiting.extend(due.map(|(key, _)| key.clone()));
+            sync.pending_services.extend(due.map(|(key, _)| key.clone()));
             if !sync.needs_full_sync {
-                sync.sweep(writer);
+                sync.delete_unused_chains(writer);
             }
         })
     }
 
     /// Runs `work` for each family that is not backing off.
-    fn write(&mut self, now: Instant, work: impl Fn(&mut FamilySync, &mut Writer<'_>)) -> Report {
+    fn for_each_family(&mut self, now: Instant, work: impl Fn(&mut FamilySync, &mut Writer<'_>)) -> Report {
         let mut report = Report::default();
-        for sync in self.families.iter_mut().filter(|sync| sync.ready(now)) {
+        for sync in self.families.iter_mut().filter(|sync| sync.may_sync(now)) {
             let (kernel, generation, family) = (&mut self.kernel, &mut self.generation, sync.family);
             work(sync, &mut Writer { kernel, generation, family, now, report: &mut report });
         }
@@ -190,7 +190,7 @@ impl<K: Kernel> Syncer<K> {
         for sync in &mut self.families {
             let snapshot = self.kernel.read(sync.family)?;
             if snapshot.table.is_some() {
-                compare::check_ours(&snapshot, sync.family)?;
+                compare::check_table_owner(&snapshot, sync.family)?;
                 self.kernel.apply(&[Op::DeleteTable], sync.family)?;
             }
             sync.needs_full_sync = true;

@@ -25,7 +25,7 @@ impl FamilySync {
         if self.support != Support::Sufficient {
             self.table.missing = kernel.missing_features(self.family)?;
         }
-        let base = known.base(&self.table, self.family);
+        let base = known.plan_base(&self.table, self.family);
         let required: Vec<Feature> =
             self.table.missing.iter().copied().filter(|feature| feature.is_required(&base)).collect();
         self.support = if required.is_empty() {

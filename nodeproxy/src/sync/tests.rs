@@ -4,7 +4,7 @@ use rstest::rstest;
 use serde_json::json;
 use service_api::address::Family;
 
-use super::{writer::STEPS, *};
+use super::{writer::STEPS_PER_TRANSACTION, *};
 use crate::{
     config::{NodeView, RuleSettings},
     nft::{
@@ -20,22 +20,23 @@ struct Fake {
     kernel: FakeKernel,
     generation: u32,
     /// Steps whose debug output contains this text are rejected.
-    rejects: Option<String>,
+    rejected_text: Option<String>,
     /// The error number for rejected steps. The default is `EINVAL`.
     errno: Option<i32>,
     /// Whether the next transaction fails as if another process had changed the table.
-    differs: bool,
+    simulates_interference: bool,
     transactions: Vec<usize>,
 }
 
 impl Kernel for Fake {
     fn apply(&mut self, ops: &[Op], _: Family) -> Result<usize, RunError> {
         let source = || std::io::Error::from_raw_os_error(self.errno.unwrap_or(22));
-        if std::mem::take(&mut self.differs) {
+        if std::mem::take(&mut self.simulates_interference) {
             return Err(RunError::Differs { step: String::new(), needs: None, source: source() });
         }
-        let bad = |op: &&Op| self.rejects.as_ref().is_some_and(|text| format!("{op:?}").contains(text));
-        if let Some(op) = ops.iter().find(bad) {
+        let is_rejected =
+            |op: &&Op| self.rejected_text.as_ref().is_some_and(|text| format!("{op:?}").contains(text));
+        if let Some(op) = ops.iter().find(is_rejected) {
             return Err(RunError::from_socket(
                 SocketError::Refused { sequence: 0, source: source() },
                 std::slice::from_ref(op),
@@ -77,7 +78,7 @@ impl Fixture {
         }
     }
 
-    fn put(&mut self, n: usize, endpoints: usize) {
+    fn set_service(&mut self, n: usize, endpoints: usize) {
         let name = format!("s{n:05}");
         let service = json!({"metadata": {"namespace": "demo", "name": name}, "spec": {"type": "NodePort",
             "clusterIPs": [format!("10.96.{}.{}", n / 250, n % 250)], "ports": [{"port": 80, "nodePort": 30000 + n % 2000}]}});
@@ -114,14 +115,14 @@ impl Fixture {
         panic!("the syncer does not settle: {report:?}");
     }
 
-    fn later(&mut self, seconds: u64) -> Report {
+    fn advance_seconds(&mut self, seconds: u64) -> Report {
         self.now += Duration::from_secs(seconds);
         let mut report = self.syncer.overdue(self.now);
         report.merge(self.settle());
         report
     }
 
-    fn chains(&self) -> usize {
+    fn service_chain_count(&self) -> usize {
         self.syncer.kernel.kernel.chains.keys().filter(|name| name.contains('/')).count()
     }
 }
@@ -130,13 +131,13 @@ impl Fixture {
 fn transactions_are_capped_and_a_change_writes_only_the_affected_service() {
     let mut fixture = Fixture::new();
     for n in 0..1000 {
-        fixture.put(n, 3);
+        fixture.set_service(n, 3);
     }
     fixture.settle();
     let largest = *fixture.syncer.kernel.transactions.iter().max().unwrap();
-    assert!(largest < 2 * STEPS, "{largest}");
-    assert_eq!(fixture.chains(), 2000);
-    fixture.put(7, 2);
+    assert!(largest < 2 * STEPS_PER_TRANSACTION, "{largest}");
+    assert_eq!(fixture.service_chain_count(), 2000);
+    fixture.set_service(7, 2);
     let report = fixture.settle();
     assert_eq!((report.transactions, report.steps), (1, 2));
 }
@@ -144,7 +145,7 @@ fn transactions_are_capped_and_a_change_writes_only_the_affected_service() {
 #[test]
 fn a_service_cidr_change_updates_the_base_without_a_service_change() {
     let mut fixture = Fixture::new();
-    fixture.put(1, 2);
+    fixture.set_service(1, 2);
     fixture.settle();
     let cidr = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.200.0.0/24"]}});
     let touched = fixture.cluster.on_cidr(Seen::Object(serde_json::from_value(cidr).unwrap()));
@@ -158,51 +159,51 @@ fn a_service_cidr_change_updates_the_base_without_a_service_change() {
 #[test]
 fn the_chains_of_a_deleted_service_are_removed_after_a_delay() {
     let mut fixture = Fixture::new();
-    fixture.put(1, 2);
+    fixture.set_service(1, 2);
     fixture.settle();
-    fixture.put(2, 2);
+    fixture.set_service(2, 2);
     // Two chains with three rules, and elements for the cluster IP, the Service and the node port.
     assert_eq!(fixture.settle().steps, 2 + 3 + 3);
     fixture.drop_service(2);
     assert_eq!(fixture.settle().steps, 3 + 2);
-    assert_eq!(fixture.chains(), 4);
+    assert_eq!(fixture.service_chain_count(), 4);
     assert!(fixture.syncer.due().is_some());
-    assert_eq!(fixture.later(2).steps, 2);
-    assert_eq!(fixture.chains(), 2);
+    assert_eq!(fixture.advance_seconds(2).steps, 2);
+    assert_eq!(fixture.service_chain_count(), 2);
 }
 
 #[test]
 fn a_chain_that_is_reused_before_its_deletion_is_kept() {
     let mut fixture = Fixture::new();
-    fixture.put(1, 2);
+    fixture.set_service(1, 2);
     fixture.settle();
     fixture.drop_service(1);
     fixture.settle();
-    fixture.put(1, 2);
+    fixture.set_service(1, 2);
     fixture.settle();
-    fixture.later(2);
-    assert_eq!(fixture.chains(), 2);
+    fixture.advance_seconds(2);
+    assert_eq!(fixture.service_chain_count(), 2);
 }
 
 #[test]
 fn a_rejected_service_does_not_block_the_others() {
     let mut fixture = Fixture::new();
-    fixture.put(0, 1);
+    fixture.set_service(0, 1);
     fixture.settle();
-    fixture.syncer.kernel.rejects = Some("demo/s00002".to_owned());
+    fixture.syncer.kernel.rejected_text = Some("demo/s00002".to_owned());
     for n in 1..4 {
-        fixture.put(n, 1);
+        fixture.set_service(n, 1);
     }
     let report = fixture.settle();
     assert_eq!(report.refused.len(), 1);
     assert_eq!(report.refused[0].0.as_str(), "demo/s00002");
-    assert_eq!(fixture.chains(), 6);
+    assert_eq!(fixture.service_chain_count(), 6);
     // The Service is retried with exponential backoff.
-    assert_eq!(fixture.later(1).refused.len(), 1);
-    assert!(fixture.later(1).refused.is_empty());
-    fixture.syncer.kernel.rejects = None;
-    assert!(fixture.later(1).refused.is_empty());
-    assert_eq!(fixture.chains(), 8);
+    assert_eq!(fixture.advance_seconds(1).refused.len(), 1);
+    assert!(fixture.advance_seconds(1).refused.is_empty());
+    fixture.syncer.kernel.rejected_text = None;
+    assert!(fixture.advance_seconds(1).refused.is_empty());
+    assert_eq!(fixture.service_chain_count(), 8);
 }
 
 #[rstest]
@@ -212,16 +213,16 @@ fn a_rejected_service_does_not_stop_a_full_sync(
 ) {
     let mut fixture = Fixture::new();
     // Only the rule of the first Service is rejected, as if the kernel lacked a feature (ENOENT) or had reached a limit (ERANGE).
-    fixture.syncer.kernel.rejects = Some("ip: 10.0.0.0,".to_owned());
+    fixture.syncer.kernel.rejected_text = Some("ip: 10.0.0.0,".to_owned());
     fixture.syncer.kernel.errno = Some(errno);
     for n in 0..services {
-        fixture.put(n, 200 / services + 1);
+        fixture.set_service(n, 200 / services + 1);
     }
-    for report in [fixture.settle(), fixture.later(1)] {
+    for report in [fixture.settle(), fixture.advance_seconds(1)] {
         assert!(report.refused.len() == 1 && report.stopped.is_none(), "{report:?}");
         assert!(report.refused[0].1.to_string().len() < 250, "{report:?}");
     }
-    assert_eq!(fixture.chains(), 2 * (services - 1));
+    assert_eq!(fixture.service_chain_count(), 2 * (services - 1));
     fixture.drop_service(0);
     fixture.settle();
     assert_eq!((fixture.syncer.refused().count(), fixture.syncer.due()), (0, None));
@@ -230,37 +231,37 @@ fn a_rejected_service_does_not_stop_a_full_sync(
 #[test]
 fn a_rejected_service_keeps_its_last_rules_through_a_full_sync() {
     let mut fixture = Fixture::new();
-    fixture.put(1, 1);
+    fixture.set_service(1, 1);
     fixture.settle();
-    fixture.syncer.kernel.rejects = Some("ip: 10.0.1.1,".to_owned());
-    fixture.put(1, 2);
+    fixture.syncer.kernel.rejected_text = Some("ip: 10.0.1.1,".to_owned());
+    fixture.set_service(1, 2);
     assert_eq!(fixture.settle().refused.len(), 1);
     fixture.syncer.kernel.generation += 1;
     assert!(fixture.syncer.suspect().unwrap());
     assert!(fixture.settle().put_right > 0);
-    assert_eq!((fixture.chains(), fixture.syncer.refused().count()), (2, 1));
+    assert_eq!((fixture.service_chain_count(), fixture.syncer.refused().count()), (2, 1));
 }
 
 #[test]
 fn a_table_that_another_process_changed_is_reread_and_repaired() {
     let mut fixture = Fixture::new();
-    fixture.put(1, 1);
+    fixture.set_service(1, 1);
     fixture.settle();
-    fixture.put(2, 1);
-    fixture.syncer.kernel.differs = true;
+    fixture.set_service(2, 1);
+    fixture.syncer.kernel.simulates_interference = true;
     let report = fixture.settle();
     assert!(matches!(report.stopped, Some(RunError::Differs { .. })));
-    assert_eq!(fixture.chains(), 4);
+    assert_eq!(fixture.service_chain_count(), 4);
     assert!(!fixture.syncer.suspect().unwrap());
     fixture.syncer.kernel.generation += 1;
     assert!(fixture.syncer.suspect().unwrap());
 }
 
 #[test]
-fn a_contested_node_port_passes_to_the_other_service_on_deletion() {
+fn deleting_one_of_two_services_with_the_same_node_port_gives_the_port_to_the_other() {
     let mut fixture = Fixture::new();
-    fixture.put(5, 1);
-    fixture.put(2005, 1);
+    fixture.set_service(5, 1);
+    fixture.set_service(2005, 1);
     fixture.settle();
     fixture.drop_service(5);
     fixture.settle();

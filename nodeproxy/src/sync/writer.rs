@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// No further Service is added to a transaction once it has this many steps.
-pub(super) const STEPS: usize = 1000;
+pub(super) const STEPS_PER_TRANSACTION: usize = 1000;
 
 /// The result of a call of the syncer, for the log, metrics and Events.
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ impl Writer<'_> {
     pub(super) fn commit_or_split(&mut self, steps: &[Step]) -> Result<(), RunError> {
         match self.commit(steps) {
             Err(error) if error.is_too_large() => {
-                let (unreachable, rest) = unreachable_first(steps);
+                let (unreachable, rest) = partition_unreachable(steps);
                 self.commit_in_pieces(&unreachable)?;
                 self.commit_in_pieces(&rest)
             }
@@ -102,7 +102,7 @@ impl Writer<'_> {
 }
 
 /// Separates the steps that build new chains and sets from the remaining steps.
-fn unreachable_first(steps: &[Step]) -> (Vec<Step>, Vec<Step>) {
+fn partition_unreachable(steps: &[Step]) -> (Vec<Step>, Vec<Step>) {
     let (mut new_chains, mut deleted) = (HashSet::new(), HashSet::new());
     for op in steps.iter().filter_map(Step::op) {
         match op {

@@ -92,12 +92,12 @@ pub struct Cluster {
     /// The values of the scheduler annotation, which may be invalid.
     schedulers: HashMap<ServiceKey, Box<str>>,
     /// The load balancer addresses that `load-balancer-controller` assigned and that a node announces.
-    assigned: HashMap<ServiceKey, Vec<IpAddr>>,
+    load_balancer_ips: HashMap<ServiceKey, Vec<IpAddr>>,
     slices: HashMap<ServiceKey, Slices>,
     /// The Service of each slice, by the slice's `namespace/name`. This is needed because a deleted slice may have lost its label.
     owners: HashMap<Arc<str>, ServiceKey>,
     /// The endpoints without a `nodeName`, for the slices that have any.
-    unplaced: HashMap<Arc<str>, Vec<IpAddr>>,
+    addresses_without_node: HashMap<Arc<str>, Vec<IpAddr>>,
     /// A hash of the `resourceVersion` at which each slice last changed.
     versions: HashMap<Arc<str>, u64>,
     node: Option<NodeInfo>,
@@ -120,10 +120,10 @@ impl Cluster {
             uids: HashMap::new(),
             default_scheduler: Scheduler::default(),
             schedulers: HashMap::new(),
-            assigned: HashMap::new(),
+            load_balancer_ips: HashMap::new(),
             slices: HashMap::new(),
             owners: HashMap::new(),
-            unplaced: HashMap::new(),
+            addresses_without_node: HashMap::new(),
             versions: HashMap::new(),
             node: None,
             node_listed: true,
@@ -172,8 +172,8 @@ impl Cluster {
     pub(crate) fn salt(&self, key: &ServiceKey) -> u64 {
         let mut hasher = DefaultHasher::new();
         (&self.node_name, key).hash(&mut hasher);
-        for path in self.slices(key).into_iter().flat_map(Slices::keys) {
-            self.versions.get(path).hash(&mut hasher);
+        for slice_key in self.slices(key).into_iter().flat_map(Slices::keys) {
+            self.versions.get(slice_key).hash(&mut hasher);
         }
         hasher.finish()
     }
@@ -181,9 +181,11 @@ impl Cluster {
     /// The addresses that `load-balancer-controller` assigned, sorted. The Node's own addresses are omitted, because the node also uses
     /// them for other traffic.
     pub(crate) fn assigned_addresses(&self, family: Family) -> Vec<IpAddr> {
-        let of_node = |ip: &IpAddr| self.node.as_ref().is_some_and(|node| node.addresses.contains(ip));
-        let all = self.assigned.values().flatten().copied();
-        let sorted: BTreeSet<IpAddr> = all.filter(|ip| Family::of(*ip) == family && !of_node(ip)).collect();
+        let is_node_address =
+            |ip: &IpAddr| self.node.as_ref().is_some_and(|node| node.addresses.contains(ip));
+        let all = self.load_balancer_ips.values().flatten().copied();
+        let sorted: BTreeSet<IpAddr> =
+            all.filter(|ip| Family::of(*ip) == family && !is_node_address(ip)).collect();
         sorted.into_iter().collect()
     }
 
@@ -228,7 +230,7 @@ impl Cluster {
     /// The addresses of a Service's endpoints whose node is unknown.
     pub(crate) fn unplaced(&self, key: &ServiceKey) -> BTreeSet<IpAddr> {
         let slices = self.slices(key).into_iter().flat_map(Slices::keys);
-        slices.filter_map(|path| self.unplaced.get(path)).flatten().copied().collect()
+        slices.filter_map(|slice_key| self.addresses_without_node.get(slice_key)).flatten().copied().collect()
     }
 
     /// The ranges of one family from which cluster IPs are allocated, sorted.
@@ -276,26 +278,28 @@ impl Cluster {
             Seen::ListBegins => self.slices_listed = Some(HashSet::new()),
             Seen::Object(wire) => {
                 let Some(slice) = key_of(&wire.metadata) else { return touched };
-                let path: Arc<str> = slice.as_str().into();
+                let slice_key: Arc<str> = slice.as_str().into();
                 if let Some(listed) = &mut self.slices_listed {
-                    listed.insert(Arc::clone(&path));
+                    listed.insert(Arc::clone(&slice_key));
                 }
                 let owner = owner_of(&wire).filter(|_| label(&wire.metadata, HEADLESS_LABEL).is_none());
                 // A slice whose label now names another Service is removed from its former Service.
-                if self.owners.get(&path) != owner.as_ref() {
-                    self.drop_slice(&path, &mut touched);
+                if self.owners.get(&slice_key) != owner.as_ref() {
+                    self.drop_slice(&slice_key, &mut touched);
                 }
                 if let Some(owner) = owner
                     && let Some(info) = SliceInfo::read(&wire, &self.node_name)
                 {
-                    let unplaced = slice::unplaced(&wire);
-                    if self.unplaced.remove(&path).unwrap_or_default() != unplaced {
+                    let addresses_without_node = slice::endpoints_without_node(&wire);
+                    if self.addresses_without_node.remove(&slice_key).unwrap_or_default()
+                        != addresses_without_node
+                    {
                         touched.services.insert(owner.clone());
                     }
-                    if !unplaced.is_empty() {
-                        self.unplaced.insert(Arc::clone(&path), unplaced);
+                    if !addresses_without_node.is_empty() {
+                        self.addresses_without_node.insert(Arc::clone(&slice_key), addresses_without_node);
                     }
-                    self.put_slice(path, owner, info, &wire, &mut touched);
+                    self.put_slice(slice_key, owner, info, &wire, &mut touched);
                 }
             }
             Seen::Gone(wire) => {
@@ -306,9 +310,9 @@ impl Cluster {
             Seen::ListEnds => {
                 let Some(listed) = self.slices_listed.take() else { return touched };
                 let deleted: Vec<_> =
-                    self.owners.keys().filter(|path| !listed.contains(*path)).cloned().collect();
-                for path in deleted {
-                    self.drop_slice(&path, &mut touched);
+                    self.owners.keys().filter(|slice_key| !listed.contains(*slice_key)).cloned().collect();
+                for slice_key in deleted {
+                    self.drop_slice(&slice_key, &mut touched);
                 }
             }
         }
@@ -385,41 +389,47 @@ impl Cluster {
         for ip in info.iter().flat_map(|info| &info.cluster_ips) {
             *self.family_counts.entry(Family::of(*ip)).or_default() += 1;
         }
-        store(&mut self.uids, &key, wire.and_then(|wire| wire.metadata.uid.as_deref()).map(Into::into));
-        let assigned = info.as_ref().filter(|_| wire.is_some_and(ServiceWire::has_assigned_addresses));
-        touched.base |= store(&mut self.assigned, &key, assigned.map(|info| info.vips.clone()));
+        set_or_remove(
+            &mut self.uids,
+            &key,
+            wire.and_then(|wire| wire.metadata.uid.as_deref()).map(Into::into),
+        );
+        let load_balancer_ips =
+            info.as_ref().filter(|_| wire.is_some_and(ServiceWire::has_assigned_addresses));
+        touched.base |=
+            set_or_remove(&mut self.load_balancer_ips, &key, load_balancer_ips.map(|info| info.vips.clone()));
         let scheduler = wire.and_then(|wire| wire.annotation(SCHEDULER_ANNOTATION));
-        let rescheduled = store(&mut self.schedulers, &key, scheduler.map(Into::into));
-        if store(&mut self.services, &key, info) || rescheduled {
+        let scheduler_changed = set_or_remove(&mut self.schedulers, &key, scheduler.map(Into::into));
+        if set_or_remove(&mut self.services, &key, info) || scheduler_changed {
             touched.services.insert(key);
         }
     }
 
     fn put_slice(
         &mut self,
-        path: Arc<str>,
+        slice_key: Arc<str>,
         owner: ServiceKey,
         info: SliceInfo,
         wire: &SliceWire,
         touched: &mut Touched,
     ) {
         let slices = self.slices.entry(owner.clone()).or_default();
-        if slices.get(&path) != Some(&info) {
-            slices.insert(Arc::clone(&path), info);
+        if slices.get(&slice_key) != Some(&info) {
+            slices.insert(Arc::clone(&slice_key), info);
             let mut version = DefaultHasher::new();
             wire.metadata.resource_version.hash(&mut version);
-            self.versions.insert(Arc::clone(&path), version.finish());
+            self.versions.insert(Arc::clone(&slice_key), version.finish());
             touched.services.insert(owner.clone());
         }
-        self.owners.insert(path, owner);
+        self.owners.insert(slice_key, owner);
     }
 
-    fn drop_slice(&mut self, path: &str, touched: &mut Touched) {
-        let Some(owner) = self.owners.remove(path) else { return };
-        self.unplaced.remove(path);
-        self.versions.remove(path);
+    fn drop_slice(&mut self, slice_key: &str, touched: &mut Touched) {
+        let Some(owner) = self.owners.remove(slice_key) else { return };
+        self.addresses_without_node.remove(slice_key);
+        self.versions.remove(slice_key);
         if let Some(slices) = self.slices.get_mut(&owner) {
-            slices.remove(path);
+            slices.remove(slice_key);
             if slices.is_empty() {
                 self.slices.remove(&owner);
             }
@@ -429,7 +439,7 @@ impl Cluster {
 }
 
 /// Sets or removes a Service's entry in `map`, and returns whether the entry changed.
-fn store<T: PartialEq>(map: &mut HashMap<ServiceKey, T>, key: &ServiceKey, value: Option<T>) -> bool {
+fn set_or_remove<T: PartialEq>(map: &mut HashMap<ServiceKey, T>, key: &ServiceKey, value: Option<T>) -> bool {
     let changed = map.get(key) != value.as_ref();
     match value {
         Some(value) => map.insert(key.clone(), value),

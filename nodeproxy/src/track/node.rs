@@ -28,14 +28,14 @@ pub struct NodeInfo {
 impl NodeInfo {
     /// Extracts the cached fields from a decoded Node.
     pub fn read(wire: &NodeWire) -> Self {
-        let of = |kind: &'static str| {
+        let addresses_of_type = |kind: &'static str| {
             let all = wire.status.addresses.iter().filter(move |address| address.kind == kind);
             all.filter_map(|address| parse_lenient(&address.address))
         };
         let labels = wire.metadata.labels.as_ref();
         Self {
             zone: labels.and_then(|labels| labels.get(ZONE_LABEL)).map(|zone| zone.as_str().into()),
-            addresses: of("InternalIP").chain(of("ExternalIP")).collect(),
+            addresses: addresses_of_type("InternalIP").chain(addresses_of_type("ExternalIP")).collect(),
             pod_cidrs: wire.spec.pod_cidrs.iter().filter_map(|text| net(text)).collect(),
             leaving: wire.metadata.deletion_timestamp.is_some()
                 || wire.spec.taints.iter().any(|taint| taint.key == TO_BE_DELETED),

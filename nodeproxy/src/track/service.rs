@@ -68,7 +68,7 @@ impl ServiceInfo {
         if cluster_ips.is_empty() {
             return None;
         }
-        let balanced = spec.kind.as_deref() == Some("LoadBalancer");
+        let is_load_balancer = spec.kind.as_deref() == Some("LoadBalancer");
         // The policy is recorded as written, although it has no effect on a Service that has no external frontend.
         let external_local = spec.external_traffic_policy.as_deref() == Some("Local");
         Some(Self {
@@ -87,7 +87,7 @@ impl ServiceInfo {
             }),
             health_port: spec
                 .health_check_node_port
-                .filter(|_| balanced && external_local)
+                .filter(|_| is_load_balancer && external_local)
                 .and_then(|port| u16::try_from(port).ok())
                 .filter(|port| *port != 0),
             created: wire.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),

@@ -72,7 +72,7 @@ impl SliceInfo {
 }
 
 /// The addresses of the endpoints that have no `nodeName`.
-pub(super) fn unplaced(wire: &SliceWire) -> Vec<IpAddr> {
+pub(super) fn endpoints_without_node(wire: &SliceWire) -> Vec<IpAddr> {
     let endpoints =
         wire.endpoints.iter().filter(|endpoint| endpoint.node_name.as_deref().is_none_or(str::is_empty));
     endpoints.filter_map(|endpoint| parse_lenient(endpoint.addresses.first()?)).collect()

@@ -26,9 +26,9 @@ fn names(touched: &Touched) -> Vec<&str> {
 #[case(json!({"clusterIP": "None", "clusterIPs": ["None"]}), false)]
 #[case(json!({"type": "ExternalName", "externalName": "x.y", "clusterIPs": ["10.0.0.1"]}), false)]
 #[case(json!({}), false)]
-fn only_services_with_a_cluster_ip_are_cached(#[case] spec: Value, #[case] counts: bool) {
+fn only_services_with_a_cluster_ip_are_cached(#[case] spec: Value, #[case] is_cached: bool) {
     let mut cluster = Cluster::new("one");
-    assert_eq!(!cluster.on_service(Seen::Object(service(&spec))).is_empty(), counts);
+    assert_eq!(!cluster.on_service(Seen::Object(service(&spec))).is_empty(), is_cached);
 }
 
 #[rstest]
@@ -40,12 +40,12 @@ fn only_services_with_a_cluster_ip_are_cached(#[case] spec: Value, #[case] count
 fn the_proxy_name_label_selects_the_proxy_of_a_service(
     #[case] label: &str,
     #[case] name: Option<&str>,
-    #[case] counts: bool,
+    #[case] is_cached: bool,
 ) {
     let mut cluster = Cluster::new("one").for_proxy(name.map(str::to_owned));
     let mut wire = service(&json!({"clusterIPs": ["10.0.0.1"]}));
     wire.metadata.labels = Some([(label.to_owned(), "mine".to_owned())].into());
-    assert_eq!(!cluster.on_service(Seen::Object(wire)).is_empty(), counts);
+    assert_eq!(!cluster.on_service(Seen::Object(wire)).is_empty(), is_cached);
 }
 
 #[rstest]
@@ -53,13 +53,13 @@ fn the_proxy_name_label_selects_the_proxy_of_a_service(
 #[case(PROXY_NAME_LABEL, true)]
 fn only_the_headless_label_hides_a_slice(
     #[case] label: &str,
-    #[case] counts: bool,
+    #[case] is_cached: bool,
     #[values(None, Some("mine"))] name: Option<&str>,
 ) {
     let mut cluster = Cluster::new("one").for_proxy(name.map(str::to_owned));
     let mut wire = slice("web-1", Some("web"), &["10.1.0.1"]);
     wire.metadata.labels.get_or_insert_default().insert(label.to_owned(), "other".to_owned());
-    assert_eq!(!cluster.on_slice(Seen::Object(wire)).is_empty(), counts);
+    assert_eq!(!cluster.on_slice(Seen::Object(wire)).is_empty(), is_cached);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_deleted_node_keeps_its_addresses() {
 }
 
 #[test]
-fn a_node_deleted_during_an_outage_is_leaving() {
+fn a_node_missing_from_a_relist_is_marked_as_leaving() {
     let mut cluster = Cluster::new("one");
     cluster.on_node(Seen::Object(serde_json::from_value(json!({"metadata": {"name": "one"}})).unwrap()));
     cluster.on_node(Seen::ListBegins);
@@ -145,7 +145,7 @@ fn a_node_deleted_during_an_outage_is_leaving() {
 }
 
 #[test]
-fn round_robin_starts_elsewhere_on_other_nodes_and_after_changes() {
+fn the_first_round_robin_endpoint_varies_by_node_and_slice_version() {
     let start = |node: &str, version: u32| {
         let mut cluster = Cluster::new(node);
         let slice = serde_json::json!({"addressType": "IPv4", "metadata": {"namespace": "demo", "name": "web",

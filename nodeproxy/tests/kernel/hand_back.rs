@@ -6,12 +6,12 @@ use service_nodeproxy::plan::RuleLayout::{self, KubeProxy, Shared};
 
 use crate::{
     kube_proxy,
-    layouts::traffic,
-    namespace::repeating,
+    layouts::assert_traffic_flows,
+    namespace::repeat_during,
     network::{Network, request},
-    proxy::{frontends, start, sweep},
-    rules::{listed, normal},
-    scene::{full, ready},
+    proxy::{delete_unused_chains, frontends, start},
+    rules::{list_table, sorted_blocks},
+    scene::{ready, sample_scene},
 };
 
 /// kube-proxy deletes the set `nodeport-ips` of a family in which the Node has no address.
@@ -21,8 +21,8 @@ fn kube_proxy_syncs_both_families_on_a_single_stack_node(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
     #[values("192.168.7.1", "fd00:7::1")] address: &str,
 ) {
-    let (network, mut scene) = (Network::new(), full());
-    scene.node_at(&[address]);
+    let (network, mut scene) = (Network::new(), sample_scene());
+    scene.set_node_addresses(&[address]);
     start(&network.node, layout, &scene);
     for ip in ["10.7.0.9", "fd00:70::9"] {
         scene.slice("plain", "TCP", &json!([ready(ip, "one")]));
@@ -35,22 +35,27 @@ fn kube_proxy_syncs_both_families_on_a_single_stack_node(
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn the_shared_layout_of_the_last_release_is_upgraded_in_place() {
-    let (network, scene) = (Network::new(), full());
+    let (network, scene) = (Network::new(), sample_scene());
     start(&network.node, Shared, &scene);
-    let chains = || normal(&network.node.run("nft", &["--terse", "list table ip kube-proxy"]));
+    let chains = || sorted_blocks(&network.node.run("nft", &["--terse", "list table ip kube-proxy"]));
     let wanted = chains();
     network.node.load(include_str!("released-shared-layout.nft"));
-    repeating(|| traffic(&network), || sweep(&mut start(&network.node, Shared, &scene)));
+    repeat_during(
+        || assert_traffic_flows(&network),
+        || delete_unused_chains(&mut start(&network.node, Shared, &scene)),
+    );
     assert_eq!(chains(), wanted);
-    let table = normal(&listed(&network.node, "ip"));
+    let table = sorted_blocks(&list_table(&network.node, "ip"));
     let users: Vec<_> = table.iter().filter(|chain| chain.contains("@nodeport-ips")).collect();
     assert!(users.iter().all(|chain| !chain.starts_with("chain shared/")), "{users:?}");
 }
 
 #[rstest]
 #[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
-fn a_pod_with_affinity_still_reaches_itself(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (network, mut scene) = (Network::new(), full());
+fn a_pod_with_affinity_reaches_itself_after_kube_proxy_takes_over(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+) {
+    let (network, mut scene) = (Network::new(), sample_scene());
     scene.slice("sticky", "TCP", &json!([ready("10.7.0.2", "one")]));
     scene.slice("sticky", "TCP", &json!([{"addresses": ["fd00:70::2"]}]));
     start(&network.node, layout, &scene);
@@ -61,8 +66,8 @@ fn a_pod_with_affinity_still_reaches_itself(#[values(KubeProxy, Shared)] layout:
 
 #[test]
 #[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
-fn the_abandoned_maps_are_not_shown() {
-    let (network, mut scene) = (Network::new(), full());
+fn inspection_ignores_the_shared_maps_after_kube_proxy_takes_over() {
+    let (network, mut scene) = (Network::new(), sample_scene());
     start(&network.node, Shared, &scene);
     scene.delete_service("plain");
     drop(kube_proxy::KubeProxy::start(&network, &scene));

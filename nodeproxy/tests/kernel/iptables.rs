@@ -13,8 +13,8 @@ use service_nodeproxy::{
 use crate::{
     namespace::Namespace,
     network::{Network, request},
-    proxy::BOTH,
-    scene::{Scene, full, ready, remote_endpoints},
+    proxy::BOTH_FAMILIES,
+    scene::{Scene, ready, remote_endpoints, sample_scene},
 };
 
 /// The iptables back end, running in a network namespace.
@@ -30,7 +30,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 impl<'a> Iptables<'a> {
     /// Starts the back end and writes the rules for the scene's objects.
     pub(crate) fn start(namespace: &'a Namespace, scene: &Scene) -> Self {
-        let syncer = namespace.enter(|| block_on(IptablesSyncer::open(&BOTH)).unwrap());
+        let syncer = namespace.enter(|| block_on(IptablesSyncer::open(&BOTH_FAMILIES)).unwrap());
         let mut started = Self { namespace, syncer };
         started.resync(scene);
         started
@@ -50,18 +50,18 @@ impl<'a> Iptables<'a> {
 }
 
 /// iptables prints nothing for a table with this rule.
-const INCOMPATIBLE: &str = "ct state established,related accept";
+const INCOMPATIBLE_RULE: &str = "ct state established,related accept";
 /// iptables fails on a table with this rule.
-const UNPARSABLE: &str = "meta mark set meta mark xor 0x10";
+const UNPARSABLE_RULE: &str = "meta mark set meta mark xor 0x10";
 
 #[test]
 #[ignore = "needs root, ip, nft and iptables"]
 fn other_tables_are_not_read() {
     let network = Network::new();
     network.node.load(&format!(
-        "table ip mangle {{ chain FORWARD {{ type filter hook forward priority -150; {UNPARSABLE}; }}; }}"
+        "table ip mangle {{ chain FORWARD {{ type filter hook forward priority -150; {UNPARSABLE_RULE}; }}; }}"
     ));
-    Iptables::start(&network.node, &full());
+    Iptables::start(&network.node, &sample_scene());
     assert!(request(&network.client, "10.96.0.1:80", false).ends_with("from 10.7.0.9"));
 }
 
@@ -69,11 +69,11 @@ fn other_tables_are_not_read() {
 /// is tolerated.
 #[rstest]
 #[ignore = "needs root, ip, nft and iptables"]
-fn an_unreadable_table_gets_no_more_jumps(
+fn a_resync_adds_no_duplicate_jumps_to_an_unreadable_table(
     #[values("filter", "nat")] table: &str,
-    #[values(INCOMPATIBLE, UNPARSABLE)] rule: &str,
+    #[values(INCOMPATIBLE_RULE, UNPARSABLE_RULE)] rule: &str,
 ) {
-    let (network, mut scene) = (Network::new(), full());
+    let (network, mut scene) = (Network::new(), sample_scene());
     let mut proxy = Iptables::start(&network.node, &scene);
     network.node.load(&format!("add rule ip {table} OUTPUT {rule}"));
     let jumps = || network.node.run("nft", &["list table ip", table]).matches("jump KUBE-SERVICES").count();
@@ -99,7 +99,7 @@ fn an_unreadable_table_gets_no_more_jumps(
 #[ignore = "needs root, ip, nft and iptables"]
 fn a_reloaded_older_ruleset_is_repaired() {
     let (network, mut scene) = (Network::new(), Scene::new());
-    let put = |scene: &mut Scene, n: u16, range: &str| {
+    let set_service = |scene: &mut Scene, n: u16, range: &str| {
         scene.settings.mark = 1 << n;
         scene.service(
             "web",
@@ -114,11 +114,11 @@ fn a_reloaded_older_ruleset_is_repaired() {
         let saved = network.node.run("iptables-save", &[]);
         saved.lines().filter(|line| line.starts_with("-A")).map(str::to_owned).collect()
     };
-    put(&mut scene, 1, "203.0.113.9/32");
+    set_service(&mut scene, 1, "203.0.113.9/32");
     let mut proxy = Iptables::start(&network.node, &scene);
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, network.node.run("iptables-save", &[])).unwrap();
-    put(&mut scene, 2, "10.7.0.9/32");
+    set_service(&mut scene, 2, "10.7.0.9/32");
     proxy.resync(&scene);
     let wanted = rules();
     network.node.run("iptables-restore", &[file.path().to_str().unwrap()]);
@@ -136,7 +136,7 @@ fn a_reloaded_older_ruleset_is_repaired() {
 #[case(LocalTraffic::InterfacePrefix("cali".to_owned()), NodePortAddresses::Primary)]
 #[ignore = "needs root, ip and iptables"]
 fn intact_rules_are_not_rewritten(#[case] pods: LocalTraffic, #[case] node_ports: NodePortAddresses) {
-    let (namespace, mut scene) = (Namespace::new(), full());
+    let (namespace, mut scene) = (Namespace::new(), sample_scene());
     namespace.run("sysctl", &["-qw", "net.ipv4.conf.all.route_localnet=1"]);
     (scene.settings.local_traffic, scene.settings.node_port_addresses) = (pods, node_ports);
     scene.service(
@@ -152,7 +152,7 @@ fn intact_rules_are_not_rewritten(#[case] pods: LocalTraffic, #[case] node_ports
 #[test]
 #[ignore = "needs root, ip and iptables"]
 fn pods_are_recognized_in_every_range_of_a_family() {
-    let (network, mut scene) = (Network::new(), full());
+    let (network, mut scene) = (Network::new(), sample_scene());
     let ranges = ["10.8.0.1/16", "10.7.0.0/24", "10.7.1.2/32"].map(|net| net.parse().unwrap());
     scene.settings.local_traffic = LocalTraffic::ClusterCidrs(ranges.to_vec());
     for name in ["plain", "np-local"] {
@@ -167,8 +167,8 @@ fn pods_are_recognized_in_every_range_of_a_family() {
 
 #[test]
 #[ignore = "needs root, ip and iptables"]
-fn the_nodes_tcp_be_liberal_allows_asymmetric_routes() {
-    let (network, scene) = (Network::new(), full());
+fn asymmetric_routes_work_if_the_node_sets_tcp_be_liberal() {
+    let (network, scene) = (Network::new(), sample_scene());
     let Network { node, client, remote, .. } = &network;
     // The client's packets bypass the node, and the replies cross it.
     client.ip(&["link", "add", "direct", "type", "veth", "peer", "name", "direct", "netns", remote.name()]);

@@ -18,7 +18,7 @@ use crate::{
     scene::{Objects, Scene},
 };
 
-const VARIABLE: &str = "KUBE_PROXY_BINARY";
+const BINARY_VARIABLE: &str = "KUBE_PROXY_BINARY";
 /// How long kube-proxy may take to write its rules.
 const SYNC_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -38,7 +38,7 @@ impl Drop for KubeProxy {
 impl KubeProxy {
     /// Starts kube-proxy for the scene and waits until it has written both tables.
     pub(crate) fn start(network: &Network, scene: &Scene) -> Self {
-        let program = std::env::var_os(VARIABLE).expect("KUBE_PROXY_BINARY must name a kube-proxy");
+        let program = std::env::var_os(BINARY_VARIABLE).expect("KUBE_PROXY_BINARY must name a kube-proxy");
         // The `counter` rule is a marker. It disappears when kube-proxy rewrites this chain, which shows that kube-proxy has synced.
         for family in ["ip", "ip6"] {
             network.node.load(&format!("table {family} kube-proxy {{ chain services {{ counter; }}; }}"));
@@ -83,31 +83,31 @@ pub(crate) fn serve(network: &Network, scene: &Scene) -> u16 {
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let objects = objects.clone();
-            thread::spawn(move || answer(stream, &objects));
+            thread::spawn(move || handle_connection(stream, &objects));
         }
     });
     port
 }
 
 /// Handles one connection. It responds to lists, and keeps watches open without sending events.
-fn answer(mut stream: TcpStream, objects: &Objects) {
+fn handle_connection(mut stream: TcpStream, objects: &Objects) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     loop {
-        let (mut first, mut line) = (String::new(), String::new());
-        if reader.read_line(&mut first).unwrap_or_default() == 0 {
+        let (mut request_line, mut line) = (String::new(), String::new());
+        if reader.read_line(&mut request_line).unwrap_or_default() == 0 {
             return;
         }
         while reader.read_line(&mut line).unwrap_or_default() > 2 {
             line.clear();
         }
-        let path = first.split(' ').nth(1).unwrap_or_default().to_owned();
+        let path = request_line.split(' ').nth(1).unwrap_or_default().to_owned();
         if path.contains("watch=true") && !path.contains("sendInitialEvents=true") {
             let _ = stream.write_all(
                 b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n",
             );
             thread::park();
         }
-        let (code, body) = answer_to(&path, objects);
+        let (code, body) = response_for(&path, objects);
         let body = body.to_string();
         let head = format!(
             "HTTP/1.1 {code} X\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
@@ -119,15 +119,15 @@ fn answer(mut stream: TcpStream, objects: &Objects) {
     }
 }
 
-fn answer_to(path: &str, objects: &Objects) -> (u16, Value) {
-    let refused = |code: u16, reason: &str| {
+fn response_for(path: &str, objects: &Objects) -> (u16, Value) {
+    let error_status = |code: u16, reason: &str| {
         (
             code,
             json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": reason, "code": code}),
         )
     };
     if path.contains("sendInitialEvents=true") {
-        return refused(422, "Invalid");
+        return error_status(422, "Invalid");
     }
     let (path, _) = path.split_once('?').unwrap_or((path, ""));
     if path.starts_with("/version") {
@@ -142,8 +142,11 @@ fn answer_to(path: &str, objects: &Objects) -> (u16, Value) {
     let mut words = path.rsplit('/');
     let (last, before) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     if let Some((_, version, kind)) = kinds.iter().find(|(plural, ..)| *plural == last) {
-        let items: Vec<&Value> =
-            objects.iter().filter(|((of, _), _)| of == kind).map(|(_, object)| object).collect();
+        let items: Vec<&Value> = objects
+            .iter()
+            .filter(|((object_kind, _), _)| object_kind == kind)
+            .map(|(_, object)| object)
+            .collect();
         return (
             200,
             json!({"kind": format!("{kind}List"), "apiVersion": version, "metadata": {"resourceVersion": "1"}, "items": items}),
@@ -155,12 +158,12 @@ fn answer_to(path: &str, objects: &Objects) -> (u16, Value) {
             (object["kind"], object["apiVersion"]) = (json!("Node"), json!("v1"));
             (200, object)
         }
-        None => refused(404, "NotFound"),
+        None => error_status(404, "NotFound"),
     }
 }
 
 /// Returns a Service with the defaults that an API server would set.
-pub(crate) fn completed(service: &Value) -> Value {
+pub(crate) fn with_api_defaults(service: &Value) -> Value {
     let mut service = service.clone();
     let spec = &mut service["spec"];
     let ips: Vec<String> = spec["clusterIPs"]

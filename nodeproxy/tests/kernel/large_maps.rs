@@ -12,13 +12,13 @@ use service_nodeproxy::{
 use crate::{
     namespace::Namespace,
     proxy::{assert_programmed, settle, start},
-    scene::{Scene, full, remote_endpoints},
+    scene::{Scene, remote_endpoints, sample_scene},
 };
 
 /// One Service of each kind, plus a Service that has 32 frontends with 513 endpoints each. That number of endpoints is rounded up to the
 /// size class of 1,024 slots.
-fn large() -> Scene {
-    let mut scene = full();
+fn large_scene() -> Scene {
+    let mut scene = sample_scene();
     let external_ips: Vec<_> = (1..32).map(|n| format!("198.51.100.{n}")).collect();
     scene.service(
         "large",
@@ -31,7 +31,7 @@ fn large() -> Scene {
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn a_restart_neither_dumps_nor_writes_the_map() {
-    let (namespace, scene) = (Namespace::new(), large());
+    let (namespace, scene) = (Namespace::new(), large_scene());
     start(&namespace, Shared, &scene);
     let mut kernel = namespace.enter(|| Netlink::open().unwrap().with_buffer_size(212_992 / 2));
     kernel.read(Family::V4).unwrap();
@@ -42,7 +42,7 @@ fn a_restart_neither_dumps_nor_writes_the_map() {
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn edits_of_the_map_are_repaired() {
-    let (namespace, scene) = (Namespace::new(), large());
+    let (namespace, scene) = (Namespace::new(), large_scene());
     let mut syncer = start(&namespace, Shared, &scene);
     let element =
         |verb, rest| format!("{verb} element ip kube-proxy endpoints {{ 10.96.0.99 . tcp . 80 . {rest} }}\n");

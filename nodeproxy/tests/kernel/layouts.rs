@@ -12,25 +12,25 @@ use service_nodeproxy::{
 
 use crate::{
     kube_proxy,
-    namespace::{Namespace, repeating},
+    namespace::{Namespace, repeat_during},
     network::{Network, request},
-    proxy::{apply, start, sweep},
-    rules::{listed, normal},
-    scene::{Scene, full, ready, remote_endpoints},
+    proxy::{apply, delete_unused_chains, start},
+    rules::{list_table, sorted_blocks},
+    scene::{Scene, ready, remote_endpoints, sample_scene},
 };
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn services_add_no_maps_and_endpoints_change_only_elements() {
+fn adding_services_creates_no_maps_and_changing_endpoints_writes_only_elements() {
     let (namespace, mut scene) = (Namespace::new(), Scene::new());
     let without_elements = |what| namespace.run("nft", &["--terse", "--handle", "list", what]);
     start(&namespace, Shared, &scene);
     let declared = (without_elements("sets"), without_elements("maps"));
-    scene = full();
+    scene = sample_scene();
     let mut syncer = start(&namespace, Shared, &scene);
     assert_eq!((without_elements("sets"), without_elements("maps")), declared);
     let rules = without_elements("ruleset");
-    apply(&mut syncer, &mut scene, |scene| scene.many(50));
+    apply(&mut syncer, &mut scene, |scene| scene.add_services(50));
     let mut scale = |range| {
         apply(&mut syncer, &mut scene, |scene| scene.slice("plain", "TCP", &remote_endpoints(range))).steps
     };
@@ -46,14 +46,14 @@ fn services_add_no_maps_and_endpoints_change_only_elements() {
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn connections_are_spread_evenly() {
-    let (network, mut scene) = (Network::new(), full());
+    let (network, mut scene) = (Network::new(), sample_scene());
     network.node.ip(&["route", "add", "10.8.0.0/16", "via", "10.7.1.2"]);
     network.remote.ip(&["route", "add", "local", "10.8.0.0/16", "dev", "lo"]);
     let listener = network.remote.enter(|| std::net::TcpListener::bind("0.0.0.0:9090").unwrap());
     let mut syncer = start(&network.node, Shared, &scene);
     for count in [9, 40] {
         apply(&mut syncer, &mut scene, |scene| {
-            scene.slice_at("plain", "TCP", 9090, &remote_endpoints(0..count))
+            scene.slice_with_port("plain", "TCP", 9090, &remote_endpoints(0..count))
         });
         let mut hits = BTreeMap::new();
         network.client.enter(|| {
@@ -73,7 +73,7 @@ fn connections_are_spread_evenly() {
 #[rstest]
 #[ignore = "needs root, ip and nft"]
 fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (network, mut scene) = (Network::new(), full());
+    let (network, mut scene) = (Network::new(), sample_scene());
     let (pod, remote) = (ready("10.7.0.2", "one"), ready("10.7.1.2", "two"));
     let assert_sticks_to = |name| {
         for _ in 0..20 {
@@ -91,7 +91,7 @@ fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: R
         apply(&mut syncer, &mut scene, |scene| scene.slice("sticky", "TCP", &endpoints));
         assert_sticks_to(name);
         assert!(
-            listed(&network.node, "ip").matches("chain endpoint-").count()
+            list_table(&network.node, "ip").matches("chain endpoint-").count()
                 <= endpoints.as_array().unwrap().len()
         );
     }
@@ -100,7 +100,7 @@ fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: R
 #[rstest]
 #[ignore = "needs root, ip and nft"]
 fn affinity_survives_a_change_of_the_port_number(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (network, mut scene) = (Network::new(), full());
+    let (network, mut scene) = (Network::new(), sample_scene());
     let mut syncer = start(&network.node, layout, &scene);
     let first = request(&network.client, "10.96.0.6:80", false);
     for port in 81..100 {
@@ -114,7 +114,7 @@ fn affinity_survives_a_change_of_the_port_number(#[values(KubeProxy, Shared)] la
 /// When `affinity-clients` is full, no rule of a Service's own chain matches a new client.
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn the_shared_maps_serve_clients_that_affinity_does_not() {
+fn a_client_that_matches_no_affinity_rule_falls_back_to_the_shared_maps() {
     let (network, mut scene) = (Network::new(), Scene::new());
     scene.service(
         "sticky",
@@ -133,9 +133,9 @@ fn the_shared_maps_serve_clients_that_affinity_does_not() {
 #[ignore = "needs root, ip and nft"]
 fn affinity_has_the_timeout_of_the_service(#[values(KubeProxy, Shared)] layout: RuleLayout) {
     let network = Network::new();
-    start(&network.node, layout, &full());
+    start(&network.node, layout, &sample_scene());
     request(&network.client, "10.96.0.6:80", false);
-    let listing = listed(&network.node, "ip");
+    let listing = list_table(&network.node, "ip");
     let clients: Vec<_> = listing.lines().filter(|line| line.contains("10.7.0.9")).collect();
     assert!(
         matches!(clients[..], [line] if line.contains("expires 1h") || line.contains("expires 2h")),
@@ -144,7 +144,7 @@ fn affinity_has_the_timeout_of_the_service(#[values(KubeProxy, Shared)] layout: 
 }
 
 /// Opens one connection along each kind of path. Each connection must arrive with the right source address.
-pub(crate) fn traffic(network: &Network) {
+pub(crate) fn assert_traffic_flows(network: &Network) {
     for (from, to, source) in [
         (&network.client, "10.96.0.1:80", "10.7.0.9"),
         (&network.client, "10.96.0.6:80", "10.7.0.9"),
@@ -160,29 +160,31 @@ pub(crate) fn traffic(network: &Network) {
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn switching_layouts_drops_no_connection_and_leaves_nothing_behind() {
-    let (network, mut scene) = (Network::new(), full());
-    scene.many(700);
+    let (network, mut scene) = (Network::new(), sample_scene());
+    scene.add_services(700);
     start(&network.node, KubeProxy, &scene);
-    let before = normal(&listed(&network.node, "ip6"));
-    repeating(
-        || traffic(&network),
+    let before = sorted_blocks(&list_table(&network.node, "ip6"));
+    repeat_during(
+        || assert_traffic_flows(&network),
         || {
-            sweep(&mut start(&network.node, Shared, &scene));
+            delete_unused_chains(&mut start(&network.node, Shared, &scene));
             assert!(!network.node.run("nft", &["list", "chains"]).contains("demo/plain"));
-            sweep(&mut start(&network.node, KubeProxy, &scene));
+            delete_unused_chains(&mut start(&network.node, KubeProxy, &scene));
         },
     );
-    assert_eq!(normal(&listed(&network.node, "ip6")), before);
+    assert_eq!(sorted_blocks(&list_table(&network.node, "ip6")), before);
 }
 
 #[rstest]
 #[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
-fn kube_proxy_hands_over_and_takes_back(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (network, mut scene) = (Network::new(), full());
-    scene.many(300);
+fn traffic_continues_during_a_takeover_from_kube_proxy_and_back(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+) {
+    let (network, mut scene) = (Network::new(), sample_scene());
+    scene.add_services(300);
     drop(kube_proxy::KubeProxy::start(&network, &scene));
-    repeating(
-        || traffic(&network),
+    repeat_during(
+        || assert_traffic_flows(&network),
         || {
             // The unused chains are not deleted afterwards, as if the proxy were killed.
             start(&network.node, layout, &scene);

@@ -19,8 +19,8 @@ use crate::{
     kube_proxy,
     namespace::Namespace,
     network::{Network, request},
-    proxy::{apply, assert_programmed, start, sweep},
-    rules::{listed, normal},
+    proxy::{apply, assert_programmed, delete_unused_chains, start},
+    rules::{list_table, sorted_blocks},
     scene::{Scene, ready},
 };
 
@@ -28,8 +28,8 @@ const ADDRESSES: [&str; 2] = ["203.0.113.50", "2001:db8:9::50"];
 
 /// Sets a Service with a local endpoint for IPv4 and a remote endpoint for IPv6. `assigned` is the status of the Service's
 /// `AddressAssigned` condition.
-pub(crate) fn put(scene: &mut Scene, assigned: &str) -> Touched {
-    put_with(
+pub(crate) fn set_service(scene: &mut Scene, assigned: &str) -> Touched {
+    set_service_with_conditions(
         scene,
         &[condition("AddressAssigned", assigned, "Assigned"), condition("Announced", "True", "Announced")],
     )
@@ -40,7 +40,7 @@ fn condition(kind: &str, status: &str, reason: &str) -> Value {
         "lastTransitionTime": "2026-01-01T00:00:00Z"})
 }
 
-fn put_with(scene: &mut Scene, conditions: &[Value]) -> Touched {
+fn set_service_with_conditions(scene: &mut Scene, conditions: &[Value]) -> Touched {
     let ingress = [ADDRESSES[0], ADDRESSES[1], "203.0.113.51", "203.0.113.60", "192.168.7.1"]
         .map(|ip| json!({"ip": ip}));
     let mut touched = scene.service(
@@ -78,8 +78,8 @@ fn an_assigned_address_answers_ping_and_rejects_unused_ports(
     let (network, mut scene) = (Network::new(), Scene::new());
     let wait = Duration::from_secs(20);
     // Neither the node's own services nor the address of the Node may be affected.
-    let _of_node = network.node.enter(|| std::net::TcpListener::bind("[::]:22").unwrap());
-    put(&mut scene, "True");
+    let _node_listener = network.node.enter(|| std::net::TcpListener::bind("[::]:22").unwrap());
+    set_service(&mut scene, "True");
     match layout {
         Some(layout) => {
             start(&network.node, layout, &scene);
@@ -123,7 +123,7 @@ fn another_host_stays_reachable_when_a_service_gets_its_address(
     let mut conditions = vec![condition("AddressAssigned", "True", assigned)];
     conditions.extend(announced.map(|(status, reason)| condition("Announced", status, reason)));
     let mut scene = Scene::new();
-    put_with(&mut scene, &conditions);
+    set_service_with_conditions(&mut scene, &conditions);
     match layout {
         Some(layout) => drop(start(&network.node, layout, &scene)),
         None => drop(Iptables::start(&network.node, &scene)),
@@ -133,30 +133,32 @@ fn another_host_stays_reachable_when_a_service_gets_its_address(
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
-fn the_rules_follow_the_condition(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+fn the_load_balancer_rules_exist_only_while_address_assigned_is_true(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+) {
     let (network, mut scene) = (Network::new(), Scene::new());
     let ip = ADDRESSES[0].parse().unwrap();
-    put(&mut scene, "False");
+    set_service(&mut scene, "False");
     let mut syncer = start(&network.node, layout, &scene);
-    let before = listed(&network.node, "ip");
+    let before = list_table(&network.node, "ip");
     assert!(!before.contains("load-balancer/") && !ping(&network.outside, ip, Duration::from_millis(300)));
     for assigned in ["True", "False", "True"] {
-        apply(&mut syncer, &mut scene, |scene| put(scene, assigned));
+        apply(&mut syncer, &mut scene, |scene| set_service(scene, assigned));
     }
-    sweep(&mut syncer);
+    delete_unused_chains(&mut syncer);
     assert!(ping(&network.outside, ip, Duration::from_secs(20)));
-    apply(&mut syncer, &mut scene, |scene| put(scene, "False"));
-    sweep(&mut syncer);
-    assert_eq!(normal(&listed(&network.node, "ip")), normal(&before));
+    apply(&mut syncer, &mut scene, |scene| set_service(scene, "False"));
+    delete_unused_chains(&mut syncer);
+    assert_eq!(sorted_blocks(&list_table(&network.node, "ip")), sorted_blocks(&before));
 }
 
 #[test]
 #[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
 fn kube_proxy_disables_the_rules_when_it_takes_over() {
     let (network, mut scene) = (Network::new(), Scene::new());
-    put(&mut scene, "True");
+    set_service(&mut scene, "True");
     start(&network.node, KubeProxy, &scene);
     drop(kube_proxy::KubeProxy::start(&network, &scene));
-    let listing = listed(&network.node, "ip");
+    let listing = list_table(&network.node, "ip");
     assert!(!listing.contains("goto load-balancer/") && !listing.contains("redirect"), "{listing}");
 }

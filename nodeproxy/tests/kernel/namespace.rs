@@ -83,7 +83,7 @@ pub(crate) fn run(program: &str, arguments: &[&str]) -> String {
 }
 
 /// Calls `background` before, repeatedly during, and after `work`.
-pub(crate) fn repeating(background: impl Fn(), work: impl FnOnce() + Send) {
+pub(crate) fn repeat_during(background: impl Fn(), work: impl FnOnce() + Send) {
     background();
     std::thread::scope(|scope| {
         let worker = scope.spawn(work);

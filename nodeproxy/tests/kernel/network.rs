@@ -40,10 +40,12 @@ impl Network {
             (&outside, "outside", "203.0.113.9", "2001:db8:9::9"),
         ] {
             node.ip(&["link", "add", link, "type", "veth", "peer", "name", "up0", "netns", peer.name()]);
-            for (of, link, v4, v6) in [(&node, link, "192.168.7.1", "fd00:7::1"), (peer, "up0", v4, v6)] {
-                of.ip(&["link", "set", link, "up"]);
-                of.ip(&["address", "add", &format!("{v4}/32"), "dev", link]);
-                of.ip(&["address", "add", &format!("{v6}/128"), "dev", link, "nodad"]);
+            for (link_namespace, link, v4, v6) in
+                [(&node, link, "192.168.7.1", "fd00:7::1"), (peer, "up0", v4, v6)]
+            {
+                link_namespace.ip(&["link", "set", link, "up"]);
+                link_namespace.ip(&["address", "add", &format!("{v4}/32"), "dev", link]);
+                link_namespace.ip(&["address", "add", &format!("{v6}/128"), "dev", link, "nodad"]);
             }
             node.ip(&["route", "add", v4, "dev", link]);
             node.ip(&["-6", "route", "add", v6, "dev", link]);
@@ -108,7 +110,7 @@ pub(crate) fn request(from: &Namespace, to: &str, expect_nothing: bool) -> Strin
 }
 
 /// Sends requests from a UDP socket until a response or an error contains `wanted`. The socket may already have a conntrack entry.
-pub(crate) fn udp_answers(socket: &UdpSocket, to: &str, wanted: &str) -> Result<(), String> {
+pub(crate) fn wait_for_udp_response(socket: &UdpSocket, to: &str, wanted: &str) -> Result<(), String> {
     socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
     let mut last = "nothing".to_owned();
     for _ in 0..200 {

@@ -19,9 +19,9 @@ use crate::{
     iptables::Iptables,
     kube_proxy::KubeProxy,
     namespace::Namespace,
-    network::{Network, request, udp_answers},
+    network::{Network, request, wait_for_udp_response},
     proxy::{apply, frontends, settle, start},
-    scene::{Scene, full, ready},
+    scene::{Scene, ready, sample_scene},
 };
 
 /// The implementation that programs the node.
@@ -44,16 +44,16 @@ impl Backend {
 }
 
 /// Returns the distinct responses to a few connections.
-fn answers(from: &Namespace, to: &str) -> BTreeSet<String> {
+fn responses(from: &Namespace, to: &str) -> BTreeSet<String> {
     (0..12).map(|_| request(from, to, false)).collect()
 }
 
 /// Asserts the exact set of responses. Endpoints are chosen at random, so more connections are made while an expected response is missing.
-fn assert_answers(from: &Namespace, to: &str, wanted: &[&str]) {
-    let mut seen = answers(from, to);
+fn assert_responses(from: &Namespace, to: &str, wanted: &[&str]) {
+    let mut seen = responses(from, to);
     for _ in 0..3 {
         if seen.len() < wanted.len() {
-            seen.extend(answers(from, to));
+            seen.extend(responses(from, to));
         }
     }
     assert_eq!(seen.iter().map(String::as_str).collect::<Vec<_>>(), wanted, "to {to}");
@@ -67,9 +67,9 @@ FRONTEND                CLIENTS    ENDPOINTS
 ";
 
 fn suite_scene() -> Scene {
-    let mut scene = full();
+    let mut scene = sample_scene();
     let (pod, remote) = (ready("10.7.0.2", "one"), ready("10.7.1.2", "two"));
-    let ending = json!({"addresses": ["10.7.0.2"], "nodeName": "one", "conditions": {"ready": false, "serving": true, "terminating": true}});
+    let terminating = json!({"addresses": ["10.7.0.2"], "nodeName": "one", "conditions": {"ready": false, "serving": true, "terminating": true}});
     let local = json!({"externalTrafficPolicy": "Local", "internalTrafficPolicy": "Local"});
     let affinity = json!({"sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 600}}});
     for (n, protocol, mut spec, endpoints) in [
@@ -77,7 +77,7 @@ fn suite_scene() -> Scene {
         (21, "TCP", json!({}), json!([{"addresses": ["10.7.0.9"]}])),
         (22, "UDP", json!({}), json!([remote])),
         (23, "TCP", local.clone(), json!([remote])),
-        (24, "TCP", local, json!([remote, ending])),
+        (24, "TCP", local, json!([remote, terminating])),
         (25, "TCP", affinity, json!([pod, remote])),
     ] {
         (spec["type"], spec["clusterIPs"]) = (json!("NodePort"), json!([format!("10.96.0.{n}")]));
@@ -100,47 +100,47 @@ fn every_back_end_routes_packets_like_kube_proxy(#[case] backend: Backend) {
     let Network { node, pod, client, outside, .. } = &network;
 
     // Traffic to a cluster IP keeps its source address if it comes from a pod, and is masqueraded otherwise.
-    assert_answers(client, "10.96.0.1:80", &["pod from 10.7.0.9", "remote from 10.7.0.9"]);
-    assert_answers(node, "10.96.0.1:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
-    assert_answers(outside, "10.96.0.1:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
-    assert_answers(client, "[fd00:96::1]:80", &["pod from fd00:70::9", "remote from fd00:70::9"]);
+    assert_responses(client, "10.96.0.1:80", &["pod from 10.7.0.9", "remote from 10.7.0.9"]);
+    assert_responses(node, "10.96.0.1:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
+    assert_responses(outside, "10.96.0.1:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
+    assert_responses(client, "[fd00:96::1]:80", &["pod from fd00:70::9", "remote from fd00:70::9"]);
     // A pod connects to its own Service.
-    assert_answers(pod, "10.96.0.20:80", &["pod from 192.168.7.1"]);
+    assert_responses(pod, "10.96.0.20:80", &["pod from 192.168.7.1"]);
     // No endpoints.
     assert_eq!(request(client, "10.96.0.7:80", false), "refused");
     assert_eq!(request(outside, "192.168.7.1:30083", false), "refused");
     assert_eq!(request(client, "[fd00:96::7]:80", false), "refused");
 
     // Node ports under both policies.
-    assert_answers(outside, "192.168.7.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
-    assert_answers(outside, "192.168.7.1:30081", &["pod from 203.0.113.9"]);
-    assert_answers(client, "192.168.7.1:30081", &["pod from 10.7.0.9", "remote from 10.7.0.9"]);
-    assert_answers(outside, "[fd00:7::1]:30081", &["pod from 2001:db8:9::9"]);
+    assert_responses(outside, "192.168.7.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
+    assert_responses(outside, "192.168.7.1:30081", &["pod from 203.0.113.9"]);
+    assert_responses(client, "192.168.7.1:30081", &["pod from 10.7.0.9", "remote from 10.7.0.9"]);
+    assert_responses(outside, "[fd00:7::1]:30081", &["pod from 2001:db8:9::9"]);
     assert_eq!(request(node, "127.0.0.1:30080", false), "refused");
     // With `internalTrafficPolicy: Local`, traffic to the cluster IP stays on the node, but traffic to the external IP does not.
-    assert_answers(client, "10.96.0.4:80", &["pod from 10.7.0.9"]);
-    assert_answers(outside, "192.0.2.4:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
+    assert_responses(client, "10.96.0.4:80", &["pod from 10.7.0.9"]);
+    assert_responses(outside, "192.0.2.4:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     // A load balancer with source ranges.
-    assert_answers(node, "192.0.2.5:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
+    assert_responses(node, "192.0.2.5:80", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     assert_eq!(request(outside, "192.0.2.5:80", true), "nothing");
     // With session affinity, a client keeps its endpoint.
-    assert_eq!(answers(client, "10.96.0.6:80").len(), 1);
-    assert_eq!(answers(client, "[fd00:96::6]:80").len(), 1);
-    assert_answers(outside, "192.168.7.1:30025", &[&request(outside, "10.96.0.25:80", false)]);
+    assert_eq!(responses(client, "10.96.0.6:80").len(), 1);
+    assert_eq!(responses(client, "[fd00:96::6]:80").len(), 1);
+    assert_responses(outside, "192.168.7.1:30025", &[&request(outside, "10.96.0.25:80", false)]);
     // An endpoint without a nodeName reaches itself.
-    assert_answers(client, "10.96.0.21:80", &["client from 192.168.7.1"]);
+    assert_responses(client, "10.96.0.21:80", &["client from 192.168.7.1"]);
     // UDP.
     for (from, to, wanted) in [
         (client, "10.96.0.22:80", "remote from 10.7.0.9"),
         (outside, "192.168.7.1:30022", "remote from 192.168.7.1"),
     ] {
-        udp_answers(&from.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()), to, wanted).unwrap();
+        wait_for_udp_response(&from.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()), to, wanted).unwrap();
     }
     // A `Local` traffic policy drops packets if there is no local endpoint, and falls back to a local endpoint that is terminating.
     assert_eq!(request(outside, "192.168.7.1:30023", true), "nothing");
     assert_eq!(request(client, "10.96.0.23:80", true), "nothing");
-    assert_answers(client, "192.168.7.1:30023", &["remote from 10.7.0.9"]);
-    assert_answers(outside, "192.168.7.1:30024", &["pod from 203.0.113.9"]);
+    assert_responses(client, "192.168.7.1:30023", &["remote from 10.7.0.9"]);
+    assert_responses(outside, "192.168.7.1:30024", &["pod from 203.0.113.9"]);
     // Like kube-proxy's iptables mode, the iptables back end has no rules for unused ports and unallocated cluster IPs.
     if backend != Backend::Iptables {
         assert_eq!(request(client, "10.96.0.1:81", false), "refused");
@@ -167,7 +167,7 @@ fn route_loopback(Network { node, outside, .. }: &Network) {
 fn loopback_stays_guarded_without_localhost_node_ports(#[case] backend: Backend) {
     let network = Network::new();
     route_loopback(&network);
-    backend.program(&network, &full());
+    backend.program(&network, &sample_scene());
     assert_eq!(request(&network.outside, "127.0.0.9:1", true), "nothing");
     assert_eq!(request(&network.node, "127.0.0.1:30080", false), "refused");
 }
@@ -175,7 +175,7 @@ fn loopback_stays_guarded_without_localhost_node_ports(#[case] backend: Backend)
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn the_loopback_guard_follows_the_sysctl() {
-    let (network, scene) = (Network::new(), full());
+    let (network, scene) = (Network::new(), sample_scene());
     let mut syncer = start(&network.node, RuleLayout::KubeProxy, &scene);
     route_loopback(&network);
     syncer.suspect().unwrap();
@@ -189,7 +189,7 @@ fn the_loopback_guard_follows_the_sysctl() {
 #[case::shared_layout(Backend::Nftables(RuleLayout::Shared))]
 #[case::upstream(Backend::Upstream)]
 #[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
-fn an_address_precedes_a_node_port(#[case] backend: Backend) {
+fn an_external_ip_takes_precedence_over_a_node_port(#[case] backend: Backend) {
     let (network, mut scene) = (Network::new(), Scene::new());
     let cases = [(1, "Cluster", "ClientIP"), (2, "Local", "None"), (3, "Local", "ClientIP")];
     for (n, policy, affinity) in cases {
@@ -209,13 +209,13 @@ fn an_address_precedes_a_node_port(#[case] backend: Backend) {
         scene.slice(&second, "TCP", &json!([ready("10.7.0.2", "one")]));
     }
     backend.program(&network, &scene);
-    let answers = [1, 2, 3].map(|n| request(&network.outside, &format!("192.168.7.1:3000{n}"), n > 1));
-    assert_eq!(answers, ["remote from 192.168.7.1", "nothing", "nothing"]);
+    let responses = [1, 2, 3].map(|n| request(&network.outside, &format!("192.168.7.1:3000{n}"), n > 1));
+    assert_eq!(responses, ["remote from 192.168.7.1", "nothing", "nothing"]);
 }
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn each_label_hides_one_kind_of_object() {
+fn the_headless_label_hides_only_slices_and_the_proxy_name_label_does_not_hide_them() {
     let (network, mut scene) = (Network::new(), Scene::new());
     let service = json!({"metadata": {"namespace": "demo", "name": "web", "labels": {HEADLESS_LABEL: ""}},
         "spec": {"clusterIPs": ["10.96.0.1"], "ports": [{"port": 80}]}});
@@ -227,7 +227,7 @@ fn each_label_hides_one_kind_of_object() {
     }
     start(&network.node, RuleLayout::KubeProxy, &scene);
     assert_eq!(frontends(&network.node, "web").len(), 1);
-    assert_answers(&network.client, "10.96.0.1:80", &["pod from 10.7.0.9"]);
+    assert_responses(&network.client, "10.96.0.1:80", &["pod from 10.7.0.9"]);
 }
 
 #[rstest]
@@ -235,13 +235,13 @@ fn each_label_hides_one_kind_of_object() {
 fn localhost_node_ports_do_not_expose_loopback(
     #[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout,
 ) {
-    let (network, mut scene) = (Network::new(), full());
+    let (network, mut scene) = (Network::new(), sample_scene());
     let Network { node, outside, .. } = &network;
     scene.settings.node_port_addresses =
         NodePortAddresses::In(["0.0.0.0/0", "127.0.0.0/8"].map(|net| net.parse().unwrap()).to_vec());
     route_loopback(&network);
     start(node, layout, &scene);
-    assert_answers(node, "127.0.0.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
+    assert_responses(node, "127.0.0.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     assert_eq!(request(outside, "127.0.0.9:1", true), "nothing");
 }
 
@@ -259,15 +259,15 @@ fn a_udp_client_moves_to_the_new_endpoint(
     scene.slice("dns", "UDP", &json!([ready("10.7.0.2", "one")]));
     let mut syncer = start(&network.node, layout, &scene);
     let (key, mut udp) = (ServiceKey::new("demo", "dns"), UdpServices::default());
-    let mut changed = |scene: &Scene| {
+    let mut take_stale_flows = |scene: &Scene| {
         udp.update(&key, scene.cluster.service(&key), scene.cluster.slices(&key));
         udp.take_stale()
     };
-    changed(&scene);
+    take_stale_flows(&scene);
     let socket = network.client.enter(|| UdpSocket::bind("10.7.0.9:0").unwrap());
-    udp_answers(&socket, "10.96.0.10:53", "pod from").unwrap();
+    wait_for_udp_response(&socket, "10.96.0.10:53", "pod from").unwrap();
     apply(&mut syncer, &mut scene, |scene| scene.slice("dns", "UDP", &json!([ready("10.7.1.2", "two")])));
     let cleaner = network.node.enter(|| Cleaner::start(&[Family::V4]).unwrap());
-    cleaner.clean(changed(&scene), BTreeSet::new());
-    udp_answers(&socket, "10.96.0.10:53", "remote from").unwrap();
+    cleaner.clean(take_stale_flows(&scene), BTreeSet::new());
+    wait_for_udp_response(&socket, "10.96.0.10:53", "remote from").unwrap();
 }

@@ -16,11 +16,11 @@ use service_nodeproxy::{
 
 use crate::{namespace::Namespace, scene::Scene};
 
-pub(crate) const BOTH: [Family; 2] = [Family::V4, Family::V6];
+pub(crate) const BOTH_FAMILIES: [Family; 2] = [Family::V4, Family::V6];
 
 /// A syncer that has not written anything yet.
 pub(crate) fn open(namespace: &Namespace, layout: RuleLayout) -> Syncer<Netlink> {
-    Syncer::new(namespace.enter(|| Netlink::open().unwrap()), &BOTH).with_layout(layout)
+    Syncer::new(namespace.enter(|| Netlink::open().unwrap()), &BOTH_FAMILIES).with_layout(layout)
 }
 
 /// Returns a syncer that has written the rules for the scene's objects.
@@ -31,7 +31,7 @@ pub(crate) fn start(namespace: &Namespace, layout: RuleLayout, scene: &Scene) ->
 }
 
 /// Does all work that is due, whether or not it succeeds.
-pub(crate) fn work(syncer: &mut Syncer<Netlink>, scene: &Scene, now: Instant) -> Report {
+pub(crate) fn run_due_work(syncer: &mut Syncer<Netlink>, scene: &Scene, now: Instant) -> Report {
     let mut report = Report::default();
     for _ in 0..1000 {
         if !syncer.has_work(now) {
@@ -44,7 +44,7 @@ pub(crate) fn work(syncer: &mut Syncer<Netlink>, scene: &Scene, now: Instant) ->
 
 /// Does all work that is due, and asserts that it succeeds.
 pub(crate) fn settle(syncer: &mut Syncer<Netlink>, scene: &Scene, now: Instant) -> Report {
-    let report = work(syncer, scene, now);
+    let report = run_due_work(syncer, scene, now);
     assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
     report
 }
@@ -60,7 +60,7 @@ pub(crate) fn apply(
 }
 
 /// Deletes the unused chains without waiting for their grace period.
-pub(crate) fn sweep(syncer: &mut Syncer<Netlink>) {
+pub(crate) fn delete_unused_chains(syncer: &mut Syncer<Netlink>) {
     syncer.overdue(Instant::now() + Duration::from_secs(2));
 }
 
@@ -72,5 +72,5 @@ pub(crate) fn assert_programmed(namespace: &Namespace, layout: RuleLayout, scene
 
 /// Reads the frontends of the Service `demo/NAME` from the kernel.
 pub(crate) fn frontends(namespace: &Namespace, name: &str) -> Vec<Frontend> {
-    namespace.enter(|| service_endpoints(&ServiceKey::new("demo", name), &BOTH).unwrap())
+    namespace.enter(|| service_endpoints(&ServiceKey::new("demo", name), &BOTH_FAMILIES).unwrap())
 }

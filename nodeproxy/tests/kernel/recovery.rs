@@ -15,16 +15,16 @@ use service_nodeproxy::{
 };
 
 use crate::{
-    namespace::{Namespace, repeating},
-    proxy::{BOTH, apply, assert_programmed, frontends, open, settle, start, work},
-    scene::{Scene, full, remote_endpoints},
+    namespace::{Namespace, repeat_during},
+    proxy::{BOTH_FAMILIES, apply, assert_programmed, frontends, open, run_due_work, settle, start},
+    scene::{Scene, remote_endpoints, sample_scene},
 };
 
 /// The default of `net.core.wmem_max` on most kernels, halved because the kernel doubles a requested size.
 const SMALL_BUFFER: usize = 212_992 / 2;
 
 fn with_small_buffers(namespace: &Namespace, layout: RuleLayout) -> Syncer<Netlink> {
-    Syncer::new(namespace.enter(|| Netlink::open().unwrap().with_buffer_size(SMALL_BUFFER)), &BOTH)
+    Syncer::new(namespace.enter(|| Netlink::open().unwrap().with_buffer_size(SMALL_BUFFER)), &BOTH_FAMILIES)
         .with_layout(layout)
 }
 
@@ -41,10 +41,10 @@ fn large_affinity_service(scene: &mut Scene, timeout: u32) -> Touched {
 #[tokio::test]
 #[ignore = "needs root, ip and nft"]
 async fn a_notification_triggers_the_repair(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (namespace, scene) = (Namespace::new(), full());
+    let (namespace, scene) = (Namespace::new(), sample_scene());
     let kernel = namespace.enter(|| Netlink::open().unwrap());
     let notifications = kernel.notifications().unwrap();
-    let mut syncer = Syncer::new(kernel, &BOTH).with_layout(layout);
+    let mut syncer = Syncer::new(kernel, &BOTH_FAMILIES).with_layout(layout);
     let mut now = Instant::now();
     settle(&mut syncer, &scene, now);
     for edit in [
@@ -73,10 +73,10 @@ async fn a_notification_triggers_the_repair(#[values(KubeProxy, Shared)] layout:
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
-fn a_full_sync_restores_a_drop_that_became_another_verdict(
+fn a_full_sync_restores_a_drop_verdict_that_was_replaced(
     #[values("accept", "return", "continue")] verdict: &str,
 ) {
-    let (namespace, scene) = (Namespace::new(), full());
+    let (namespace, scene) = (Namespace::new(), sample_scene());
     start(&namespace, KubeProxy, &scene);
     let (map, key) = ("ip kube-proxy no-endpoint-services", "10.96.0.8 . udp . 80");
     let chain = "ip kube-proxy cluster-ips-check";
@@ -99,15 +99,15 @@ fn a_full_sync_restores_a_drop_that_became_another_verdict(
 #[rstest]
 #[ignore = "needs root, ip and nft"]
 fn changes_to_other_tables_delay_nothing(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (namespace, mut scene) = (Namespace::new(), full());
-    scene.many(1000);
+    let (namespace, mut scene) = (Namespace::new(), sample_scene());
+    scene.add_services(1000);
     start(&namespace, layout, &scene);
     let churn = || {
         drop(
             namespace.run("nft", &["add table inet other; add chain inet other c; delete table inet other"]),
         );
     };
-    repeating(churn, || {
+    repeat_during(churn, || {
         let mut syncer = start(&namespace, layout, &scene);
         churn();
         assert!(!syncer.suspect().unwrap());
@@ -118,9 +118,11 @@ fn changes_to_other_tables_delay_nothing(#[values(KubeProxy, Shared)] layout: Ru
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
-fn small_buffers_split_transactions_and_overflow_harmlessly(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (namespace, mut scene) = (Namespace::new(), full());
-    scene.many(400);
+fn with_small_buffers_transactions_are_split_and_an_overflow_is_harmless(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+) {
+    let (namespace, mut scene) = (Namespace::new(), sample_scene());
+    scene.add_services(400);
     let mut syncer = with_small_buffers(&namespace, layout);
     settle(&mut syncer, &scene, Instant::now());
     for timeout in [60, 61] {
@@ -132,7 +134,7 @@ fn small_buffers_split_transactions_and_overflow_harmlessly(#[values(KubeProxy, 
     // Every step of the next change fails, and the errors overflow the receive buffer.
     namespace.run("nft", &["flush ruleset"]);
     syncer.touch(&large_affinity_service(&mut scene, 62), scene.known());
-    let report = work(&mut syncer, &scene, Instant::now() + Duration::from_secs(1));
+    let report = run_due_work(&mut syncer, &scene, Instant::now() + Duration::from_secs(1));
     assert!(report.stopped.is_some() && report.refused.is_empty() && syncer.is_settled(), "{report:?}");
     assert_programmed(&namespace, layout, &scene);
 }
@@ -140,12 +142,12 @@ fn small_buffers_split_transactions_and_overflow_harmlessly(#[values(KubeProxy, 
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn a_service_that_cannot_be_programmed_affects_only_itself() {
-    let (namespace, mut scene) = (Namespace::new(), full());
-    scene.many(400);
+    let (namespace, mut scene) = (Namespace::new(), sample_scene());
+    scene.add_services(400);
     // This Service's single rule is larger than the send buffer.
     scene.slice("n200", "TCP", &remote_endpoints(0..8000));
     let mut syncer = with_small_buffers(&namespace, KubeProxy);
-    let report = work(&mut syncer, &scene, Instant::now());
+    let report = run_due_work(&mut syncer, &scene, Instant::now());
     let [(service, error)] = &report.refused[..] else { panic!("{report:?}") };
     assert!(service.name() == "n200" && report.stopped.is_none() && syncer.is_settled(), "{report:?}");
     assert!(error.to_string().contains("net.core.wmem_max") && error.to_string().len() < 200, "{error}");
@@ -158,7 +160,7 @@ fn a_service_that_cannot_be_programmed_affects_only_itself() {
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn an_element_that_the_proxy_could_not_have_written_is_harmless() {
-    let (namespace, scene) = (Namespace::new(), full());
+    let (namespace, scene) = (Namespace::new(), sample_scene());
     start(&namespace, KubeProxy, &scene);
     namespace
         .run("nft", &["add element ip kube-proxy hairpin-connections { 10.1.1.1 . 10.2.2.2 . tcp . 1 }"]);
@@ -181,13 +183,13 @@ fn a_user_namespace_is_enough() {
         assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
         return;
     }
-    let mut scene = full();
-    scene.many(600);
+    let mut scene = sample_scene();
+    scene.add_services(600);
     large_affinity_service(&mut scene, 60);
     for layout in [KubeProxy, Shared] {
         let steps = || {
             settle(
-                &mut Syncer::new(Netlink::open().unwrap(), &BOTH).with_layout(layout),
+                &mut Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES).with_layout(layout),
                 &scene,
                 Instant::now(),
             )

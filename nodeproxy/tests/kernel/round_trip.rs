@@ -15,13 +15,13 @@ use service_nodeproxy::{
 
 use crate::{
     namespace::Namespace,
-    proxy::{BOTH, apply, assert_programmed, open, settle, start, sweep},
+    proxy::{BOTH_FAMILIES, apply, assert_programmed, delete_unused_chains, open, settle, start},
     scene::Scene,
 };
 
 /// A dual-stack Service in which every third endpoint is local.
 #[derive(Debug, Clone)]
-struct Shape {
+struct TestService {
     number: u16,
     /// The length of the namespace, the name and the port names.
     name_length: usize,
@@ -42,7 +42,7 @@ fn address(family: Family, network: u8, host: u16) -> IpAddr {
     }
 }
 
-impl Shape {
+impl TestService {
     fn random(number: u16, rng: &mut StdRng) -> Self {
         let (ports, count) = *[(1, 0), (1, 1), (3, 2), (3, 3), (2, 17), (1, 33), (30, 0), (30, 1), (1, 70)]
             .choose(rng)
@@ -69,7 +69,7 @@ impl Shape {
         format!("{number:x>width$}", width = self.name_length)
     }
 
-    fn put(&self, scene: &mut Scene) -> Touched {
+    fn set_service(&self, scene: &mut Scene) -> Touched {
         let name = self.name(self.number);
         let protocols = ["TCP", "UDP", "SCTP"].into_iter().cycle();
         let ports: Vec<Value> = (0..self.ports).zip(protocols).map(|(port, protocol)| {
@@ -77,11 +77,11 @@ impl Shape {
         }).collect();
         let mut spec = self.spec.clone();
         (spec["type"], spec["ports"]) = (json!("LoadBalancer"), json!(ports));
-        spec["clusterIPs"] = json!(BOTH.map(|family| address(family, 96, self.number)));
+        spec["clusterIPs"] = json!(BOTH_FAMILIES.map(|family| address(family, 96, self.number)));
         let service = json!({"metadata": {"namespace": name, "name": name}, "spec": spec,
             "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}, {"ip": "2001:db8::1"}]}}});
         let mut touched = scene.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
-        for (family, kind) in BOTH.into_iter().zip(["IPv4", "IPv6"]) {
+        for (family, kind) in BOTH_FAMILIES.into_iter().zip(["IPv4", "IPv6"]) {
             let endpoint = |n| json!({"addresses": [address(family, 244, n)], "nodeName": if n % 3 == 0 { "one" } else { "two" }});
             let slice = json!({"metadata": {"namespace": name, "name": kind, "labels": {"kubernetes.io/service-name": name}},
                 "addressType": kind, "ports": ports, "endpoints": self.endpoints.clone().map(endpoint).collect::<Vec<_>>()});
@@ -100,19 +100,19 @@ impl Shape {
     fn assert_in_kernel(&self, namespace: &Namespace) {
         let key = ServiceKey::new(&self.name(self.number), &self.name(self.number));
         let mut checked = 0;
-        for frontend in namespace.enter(|| service_endpoints(&key, &BOTH).unwrap()) {
-            let places = |port, local: bool| -> BTreeSet<Place> {
+        for frontend in namespace.enter(|| service_endpoints(&key, &BOTH_FAMILIES).unwrap()) {
+            let expected_endpoints = |port, local: bool| -> BTreeSet<Place> {
                 let chosen = self.endpoints.clone().filter(|n| !local || n % 3 == 0);
                 chosen.map(|n| Place { ip: address(frontend.family, 244, n), port }).collect()
             };
             let wanted = match frontend.key {
                 Key::AddressAndPort(ip, _, port) if ip == address(frontend.family, 96, self.number) => {
-                    (places(port, self.spec["internalTrafficPolicy"] == "Local"), None)
+                    (expected_endpoints(port, self.spec["internalTrafficPolicy"] == "Local"), None)
                 }
                 Key::Port(_, node_port) => {
                     let port = u16::MAX - node_port % 100;
                     let local = self.spec["externalTrafficPolicy"] == "Local" && !self.endpoints.is_empty();
-                    (places(port, false), local.then(|| places(port, true)))
+                    (expected_endpoints(port, false), local.then(|| expected_endpoints(port, true)))
                 }
                 _ => continue,
             };
@@ -139,7 +139,7 @@ fn services_at_the_limits_of_the_api_are_programmed(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
     let (namespace, mut scene) = (Namespace::new(), Scene::new());
-    let shape = |number| Shape {
+    let test_service = |number| TestService {
         number,
         name_length,
         ports,
@@ -147,11 +147,11 @@ fn services_at_the_limits_of_the_api_are_programmed(
         spec: json!({"sessionAffinity": affinity}),
     };
     for number in 0..services {
-        shape(number).put(&mut scene);
+        test_service(number).set_service(&mut scene);
     }
     start(&namespace, layout, &scene);
     assert_programmed(&namespace, layout, &scene);
-    shape(services - 1).assert_in_kernel(&namespace);
+    test_service(services - 1).assert_in_kernel(&namespace);
     if endpoints == 0 {
         Namespace::new().load(&namespace.run("nft", &["list", "ruleset"]));
     }
@@ -168,22 +168,23 @@ fn the_kernel_matches_the_plan_after_random_changes_and_restarts(
         let (namespace, mut scene) = (Namespace::new(), Scene::new());
         let mut syncer = start(&namespace, layout, &scene);
         for round in 0..30 {
-            let [shape, other] = [(); 2].map(|()| Shape::random(rng.random_range(0..4), &mut rng));
+            let [test_service, other] =
+                [(); 2].map(|()| TestService::random(rng.random_range(0..4), &mut rng));
             println!("seed {seed}, round {round}");
             match rng.random_range(0..8) {
                 0 => drop(apply(&mut syncer, &mut scene, |scene| other.delete(scene))),
-                1 => sweep(&mut syncer),
+                1 => delete_unused_chains(&mut syncer),
                 // The next change happens while no proxy runs.
                 2 | 3 => syncer = open(&namespace, layout),
                 4 => {
                     start(&namespace, if layout == Shared { KubeProxy } else { Shared }, &scene);
                     syncer = open(&namespace, layout);
                 }
-                _ => syncer.touch(&other.put(&mut scene), scene.known()),
+                _ => syncer.touch(&other.set_service(&mut scene), scene.known()),
             }
-            syncer.touch(&shape.put(&mut scene), scene.known());
+            syncer.touch(&test_service.set_service(&mut scene), scene.known());
             settle(&mut syncer, &scene, Instant::now());
-            shape.assert_in_kernel(&namespace);
+            test_service.assert_in_kernel(&namespace);
             assert_programmed(&namespace, layout, &scene);
         }
     }

@@ -15,17 +15,17 @@ use service_nodeproxy::{
 use crate::{
     load_balancers,
     namespace::Namespace,
-    proxy::{BOTH, settle, start},
-    scene::{full, ready},
+    proxy::{BOTH_FAMILIES, settle, start},
+    scene::{ready, sample_scene},
     schedulers,
 };
 
 /// Returns the whole table as `nft` lists it, without handles.
-pub(crate) fn listed(namespace: &Namespace, word: &str) -> String {
-    namespace.run("nft", &["list", "table", word, "kube-proxy"])
+pub(crate) fn list_table(namespace: &Namespace, nft_family: &str) -> String {
+    namespace.run("nft", &["list", "table", nft_family, "kube-proxy"])
 }
 
-pub(crate) fn normal(text: &str) -> Vec<String> {
+pub(crate) fn sorted_blocks(text: &str) -> Vec<String> {
     let text = text.replace("\n\t\t\t     ", " ");
     let mut blocks: Vec<String> =
         text.split("\n\n").map(|block| block.trim_matches(['}', '\n', '\t', ' ']).to_owned()).collect();
@@ -39,18 +39,18 @@ fn nft_builds_the_same_table_from_the_rendering_and_from_a_listing(
     #[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout,
 ) {
     let [ours, rendered, restored] = std::array::from_fn(|_| Namespace::new());
-    let mut scene = full();
-    schedulers::add_all(&mut scene);
-    load_balancers::put(&mut scene, "True");
+    let mut scene = sample_scene();
+    schedulers::add_scheduler_services(&mut scene);
+    load_balancers::set_service(&mut scene, "True");
     let syncer = start(&ours, layout, &scene);
-    for (family, word) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
-        let listing = listed(&ours, word);
+    for (family, nft_family) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
+        let listing = list_table(&ours, nft_family);
         rendered.load(&render::table(syncer.table(family).unwrap(), family));
         restored.load(&listing);
         for theirs in [&rendered, &restored] {
-            let theirs = normal(&listed(theirs, word));
-            assert_eq!(normal(&listing).len(), theirs.len());
-            for (ours, theirs) in normal(&listing).iter().zip(&theirs) {
+            let theirs = sorted_blocks(&list_table(theirs, nft_family));
+            assert_eq!(sorted_blocks(&listing).len(), theirs.len());
+            for (ours, theirs) in sorted_blocks(&listing).iter().zip(&theirs) {
                 assert_eq!(ours, theirs);
             }
         }
@@ -61,17 +61,17 @@ fn nft_builds_the_same_table_from_the_rendering_and_from_a_listing(
 #[ignore = "needs root, ip and nft"]
 fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
     let namespace = Namespace::new();
-    let scene = full();
+    let scene = sample_scene();
     namespace.enter(|| {
         let now = Instant::now();
-        let mut syncer = Syncer::new(Netlink::open().unwrap(), &BOTH);
+        let mut syncer = Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES);
         settle(&mut syncer, &scene, now);
         assert!(!syncer.suspect().unwrap());
         // A new syncer knows nothing about the kernel's table, as after a restart.
-        let mut again = Syncer::new(Netlink::open().unwrap(), &BOTH);
-        let report = settle(&mut again, &scene, now);
+        let mut restarted = Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES);
+        let report = settle(&mut restarted, &scene, now);
         assert_eq!((report.steps, report.put_right), (0, 0), "{report:?}");
-        let before = listed(&namespace, "ip");
+        let before = list_table(&namespace, "ip");
         for edit in [
             "flush chain ip kube-proxy services",
             "add element ip kube-proxy cluster-ips { 10.1.2.3 }",
@@ -86,7 +86,7 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
                 assert_eq!(report.steps, 3, "only the rules of one chain: {report:?}");
             }
             syncer.overdue(now + Duration::from_secs(2));
-            assert_eq!(normal(&listed(&namespace, "ip")), normal(&before), "{edit}");
+            assert_eq!(sorted_blocks(&list_table(&namespace, "ip")), sorted_blocks(&before), "{edit}");
         }
     });
 }
@@ -95,14 +95,14 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
 #[ignore = "needs root, ip and nft"]
 fn a_readiness_change_is_one_transaction_of_two_steps() {
     let namespace = Namespace::new();
-    let mut scene = full();
+    let mut scene = sample_scene();
     namespace.enter(|| {
         let now = Instant::now();
-        let mut syncer = Syncer::new(Netlink::open().unwrap(), &BOTH);
+        let mut syncer = Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES);
         settle(&mut syncer, &scene, now);
-        let flip = json!([ready("10.7.0.2", "one"),
+        let one_unready = json!([ready("10.7.0.2", "one"),
             {"addresses": ["10.7.1.2"], "nodeName": "two", "conditions": {"ready": false}}]);
-        let touched: Touched = scene.slice("plain", "TCP", &flip);
+        let touched: Touched = scene.slice("plain", "TCP", &one_unready);
         syncer.touch(&touched, scene.known());
         let report = settle(&mut syncer, &scene, now);
         assert_eq!((report.transactions, report.steps), (1, 2), "{report:?}");
@@ -111,7 +111,7 @@ fn a_readiness_change_is_one_transaction_of_two_steps() {
         syncer.touch(&scene.delete_service("plain"), scene.known());
         settle(&mut syncer, &scene, now);
         syncer.overdue(now + Duration::from_secs(2));
-        assert!(!listed(&namespace, "ip").contains("demo/plain"));
+        assert!(!list_table(&namespace, "ip").contains("demo/plain"));
         syncer.clean_up().unwrap();
         assert_eq!(namespace.run("nft", &["list", "tables"]), "");
     });

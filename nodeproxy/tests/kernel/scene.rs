@@ -9,7 +9,7 @@ use service_nodeproxy::{
     track::{Cluster, Seen, Touched},
 };
 
-use crate::kube_proxy::completed;
+use crate::kube_proxy::with_api_defaults;
 
 /// Objects by kind and name.
 pub(crate) type Objects = BTreeMap<(&'static str, String), Value>;
@@ -37,12 +37,12 @@ impl Scene {
             ..RuleSettings::default()
         };
         let mut scene = Self { cluster, node: NodeView::default(), settings, objects };
-        scene.node_at(&["192.168.7.1", "fd00:7::1"]);
+        scene.set_node_addresses(&["192.168.7.1", "fd00:7::1"]);
         scene
     }
 
     /// Sets the addresses of the Node.
-    pub(crate) fn node_at(&mut self, ips: &[&str]) {
+    pub(crate) fn set_node_addresses(&mut self, ips: &[&str]) {
         let addresses: Vec<_> = ips.iter().map(|ip| json!({"type": "InternalIP", "address": ip})).collect();
         let node = json!({"metadata": {"name": "one"}, "status": {"addresses": addresses}});
         self.store("Node", node.clone());
@@ -62,18 +62,24 @@ impl Scene {
     pub(crate) fn service(&mut self, name: &str, spec: &Value) -> Touched {
         let status = spec.get("status").cloned().unwrap_or_else(|| json!({}));
         let service = json!({"metadata": {"namespace": "demo", "name": name, "annotations": spec["annotations"]}, "spec": spec, "status": status});
-        self.store("Service", completed(&service));
+        self.store("Service", with_api_defaults(&service));
         self.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()))
     }
 
     /// Sets the slice of the Service `demo/NAME`, with the port `http` at 8080 and this protocol.
     pub(crate) fn slice(&mut self, name: &str, protocol: &str, endpoints: &Value) -> Touched {
-        self.slice_at(name, protocol, 8080, endpoints)
+        self.slice_with_port(name, protocol, 8080, endpoints)
     }
 
-    pub(crate) fn slice_at(&mut self, name: &str, protocol: &str, port: u16, endpoints: &Value) -> Touched {
-        let family = endpoints[0]["addresses"][0].as_str().is_some_and(|ip| ip.contains(':'));
-        let (family, suffix) = if family { ("IPv6", "6") } else { ("IPv4", "4") };
+    pub(crate) fn slice_with_port(
+        &mut self,
+        name: &str,
+        protocol: &str,
+        port: u16,
+        endpoints: &Value,
+    ) -> Touched {
+        let is_ipv6 = endpoints[0]["addresses"][0].as_str().is_some_and(|ip| ip.contains(':'));
+        let (family, suffix) = if is_ipv6 { ("IPv6", "6") } else { ("IPv4", "4") };
         let slice = json!({"metadata": {"namespace": "demo", "name": format!("{name}-{suffix}"),
             "labels": {"kubernetes.io/service-name": name}}, "addressType": family,
             "ports": [{"name": "http", "protocol": protocol, "port": port}], "endpoints": endpoints});
@@ -82,7 +88,7 @@ impl Scene {
     }
 
     /// Adds the Services `n0`, `n1` and so on, with two endpoints each.
-    pub(crate) fn many(&mut self, count: usize) -> Touched {
+    pub(crate) fn add_services(&mut self, count: usize) -> Touched {
         let mut touched = Touched::default();
         for n in 0..count {
             let (name, ip) = (format!("n{n}"), format!("10.97.{}.{}", n / 250, n % 250 + 1));
@@ -114,7 +120,7 @@ pub(crate) fn remote_endpoints(numbers: std::ops::Range<u16>) -> Value {
 }
 
 /// A scene with one Service of each kind.
-pub(crate) fn full() -> Scene {
+pub(crate) fn sample_scene() -> Scene {
     let mut scene = Scene::new();
     let port = |node_port: u16| json!([{"name": "http", "port": 80, "nodePort": node_port}]);
     let dual = |n: u8| json!([format!("10.96.0.{n}"), format!("fd00:96::{n}")]);

@@ -22,14 +22,14 @@ use crate::{
     kube_proxy,
     namespace::Namespace,
     network::Network,
-    proxy::{BOTH, apply, assert_programmed, frontends, start, sweep},
-    rules::{listed, normal},
+    proxy::{BOTH_FAMILIES, apply, assert_programmed, delete_unused_chains, frontends, start},
+    rules::{list_table, sorted_blocks},
     scene::{Scene, ready},
 };
 
-const ENDPOINTS: u8 = 8;
-const CLIENTS: u8 = 9;
-const CLUSTER_IPS: u8 = 96;
+const ENDPOINT_NETWORK: u8 = 8;
+const CLIENT_NETWORK: u8 = 9;
+const CLUSTER_IP_NETWORK: u8 = 96;
 
 fn address(family: Family, network: u8, host: u16) -> IpAddr {
     let [high, low] = host.to_be_bytes();
@@ -40,18 +40,18 @@ fn address(family: Family, network: u8, host: u16) -> IpAddr {
 }
 
 /// Sets the dual-stack Service `sN`, which has the node port 30000 + N.
-fn put(scene: &mut Scene, n: u16, scheduler: &str, affinity: &str, endpoints: Range<u16>) -> Touched {
+fn set_service(scene: &mut Scene, n: u16, scheduler: &str, affinity: &str, endpoints: Range<u16>) -> Touched {
     let name = format!("s{n}");
     let mut touched = scene.service(
         &name,
-        &json!({"type": "NodePort", "clusterIPs": BOTH.map(|family| address(family, CLUSTER_IPS, n)),
+        &json!({"type": "NodePort", "clusterIPs": BOTH_FAMILIES.map(|family| address(family, CLUSTER_IP_NETWORK, n)),
             "ports": [{"name": "http", "port": 80, "nodePort": 30_000 + n}], "sessionAffinity": affinity,
             "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 600}}, "annotations": {SCHEDULER_ANNOTATION: scheduler}}),
     );
-    for family in BOTH {
+    for family in BOTH_FAMILIES {
         let endpoints =
-            endpoints.clone().map(|host| ready(&address(family, ENDPOINTS, host).to_string(), "two"));
-        touched.merge(scene.slice_at(&name, "TCP", 9090, &endpoints.collect()));
+            endpoints.clone().map(|host| ready(&address(family, ENDPOINT_NETWORK, host).to_string(), "two"));
+        touched.merge(scene.slice_with_port(&name, "TCP", 9090, &endpoints.collect()));
     }
     touched
 }
@@ -80,13 +80,14 @@ impl Node {
     }
 
     /// Connects each client to its frontend, one after the other, and returns the endpoint that each connection reached.
-    fn reached(&self, connections: impl Iterator<Item = (u16, SocketAddr)> + Send) -> Vec<IpAddr> {
+    fn connect_all(&self, connections: impl Iterator<Item = (u16, SocketAddr)> + Send) -> Vec<IpAddr> {
         let connect = |(client, to): (u16, SocketAddr)| {
             let domain = if to.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
             let socket = net::socket(domain, SocketType::STREAM, None).unwrap();
             sockopt::set_socket_timeout(&socket, sockopt::Timeout::Send, Some(Duration::from_secs(20)))
                 .unwrap();
-            net::bind(&socket, &SocketAddr::new(address(Family::of(to.ip()), CLIENTS, client), 0)).unwrap();
+            net::bind(&socket, &SocketAddr::new(address(Family::of(to.ip()), CLIENT_NETWORK, client), 0))
+                .unwrap();
             net::connect(&socket, &to).unwrap();
             self.endpoints.accept().unwrap().0.local_addr().unwrap().ip().to_canonical()
         };
@@ -95,7 +96,7 @@ impl Node {
 }
 
 fn cluster_ip(family: Family, n: u16) -> SocketAddr {
-    SocketAddr::new(address(family, CLUSTER_IPS, n), 80)
+    SocketAddr::new(address(family, CLUSTER_IP_NETWORK, n), 80)
 }
 
 fn node_port(family: Family, n: u16) -> SocketAddr {
@@ -109,19 +110,19 @@ fn round_robin_is_exact_while_two_services_alternate(
     #[values(Some(KubeProxy), Some(Shared), None)] layout: Option<RuleLayout>,
 ) {
     let (node, mut scene) = (Node::new(), Scene::new());
-    put(&mut scene, 1, "round-robin", "None", 1..5);
-    put(&mut scene, 2, "round-robin", "None", 11..15);
+    set_service(&mut scene, 1, "round-robin", "None", 1..5);
+    set_service(&mut scene, 2, "round-robin", "None", 11..15);
     match layout {
         Some(layout) => drop(start(&node.network.node, layout, &scene)),
         None => assert_eq!(Iptables::start(&node.network.node, &scene).resync(&scene).steps, 0),
     }
-    for family in BOTH {
+    for family in BOTH_FAMILIES {
         let frontends =
             [cluster_ip(family, 1), cluster_ip(family, 2), node_port(family, 1), node_port(family, 2)];
-        let reached = node.reached((0..200).map(|n| (1, frontends[n % 4])));
+        let reached = node.connect_all((0..200).map(|n| (1, frontends[n % 4])));
         for (service, hosts) in [1..5, 11..15].into_iter().enumerate() {
             let reached: Vec<_> = reached.iter().copied().skip(service).step_by(2).collect();
-            let endpoints = hosts.map(|host| address(family, ENDPOINTS, host)).cycle();
+            let endpoints = hosts.map(|host| address(family, ENDPOINT_NETWORK, host)).cycle();
             let wanted: Vec<_> = endpoints.take(104).skip_while(|ip| *ip != reached[0]).take(100).collect();
             assert_eq!(reached, wanted);
         }
@@ -138,12 +139,12 @@ fn round_robin_does_not_return_to_the_lowest_address_after_each_change(
     let mut scene = Scene::new();
     let mut first = BTreeSet::new();
     for last in 10..20 {
-        put(&mut scene, 1, "round-robin", "None", 1..last);
+        set_service(&mut scene, 1, "round-robin", "None", 1..last);
         match layout {
             Some(layout) => drop(start(&node.network.node, layout, &scene)),
             None => drop(Iptables::start(&node.network.node, &scene)),
         }
-        first.extend(node.reached(std::iter::once((1, cluster_ip(V4, 1)))));
+        first.extend(node.connect_all(std::iter::once((1, cluster_ip(V4, 1)))));
     }
     assert!(first.len() > 3, "{first:?}");
 }
@@ -154,19 +155,19 @@ fn two_nodes_choose_the_same_endpoint_and_a_removal_moves_no_other_client(
     #[values("None", "ClientIP")] affinity: &str,
 ) {
     let (nodes, mut scene) = ([Node::new(), Node::new()], Scene::new());
-    put(&mut scene, 1, "source-hash", affinity, 1..11);
+    set_service(&mut scene, 1, "source-hash", affinity, 1..11);
     start(&nodes[0].network.node, KubeProxy, &scene);
     let mut syncer = start(&nodes[1].network.node, Shared, &scene);
-    let reached = |node: &Node, to| node.reached((1..=500).map(|client| (client, to)));
-    let before = BOTH.map(|family| reached(&nodes[0], cluster_ip(family, 1)));
-    for (family, before) in BOTH.into_iter().zip(&before) {
+    let reached = |node: &Node, to| node.connect_all((1..=500).map(|client| (client, to)));
+    let before = BOTH_FAMILIES.map(|family| reached(&nodes[0], cluster_ip(family, 1)));
+    for (family, before) in BOTH_FAMILIES.into_iter().zip(&before) {
         assert_eq!(before.iter().collect::<BTreeSet<_>>().len(), 10);
         assert_eq!(reached(&nodes[1], node_port(family, 1)), *before);
     }
-    apply(&mut syncer, &mut scene, |scene| put(scene, 1, "source-hash", affinity, 2..11));
-    for (family, before) in BOTH.into_iter().zip(before) {
+    apply(&mut syncer, &mut scene, |scene| set_service(scene, 1, "source-hash", affinity, 2..11));
+    for (family, before) in BOTH_FAMILIES.into_iter().zip(before) {
         for (old, new) in before.into_iter().zip(reached(&nodes[1], cluster_ip(family, 1))) {
-            assert_eq!(old != new, old == address(family, ENDPOINTS, 1), "from {old} to {new}");
+            assert_eq!(old != new, old == address(family, ENDPOINT_NETWORK, 1), "from {old} to {new}");
         }
     }
 }
@@ -177,10 +178,10 @@ fn round_robin_assigns_only_the_new_clients_of_a_service_with_affinity(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
     let (node, mut scene) = (Node::new(), Scene::new());
-    put(&mut scene, 1, "round-robin", "ClientIP", 1..5);
+    set_service(&mut scene, 1, "round-robin", "ClientIP", 1..5);
     start(&node.network.node, layout, &scene);
     let reached =
-        node.reached([1, 1, 2, 1, 3, 2, 4, 5].into_iter().map(|client| (client, cluster_ip(V4, 1))));
+        node.connect_all([1, 1, 2, 1, 3, 2, 4, 5].into_iter().map(|client| (client, cluster_ip(V4, 1))));
     let turns = [0, 2, 4, 6].map(|connection| reached[connection]);
     assert_eq!(BTreeSet::from(turns).len(), 4);
     assert_eq!(reached, [0, 0, 1, 0, 2, 1, 3, 0].map(|turn| turns[turn]));
@@ -188,50 +189,54 @@ fn round_robin_assigns_only_the_new_clients_of_a_service_with_affinity(
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
-fn every_change_of_scheduler_leaves_the_planned_rules(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+fn the_kernel_matches_the_plan_after_every_change_of_scheduler(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+) {
     let (namespace, mut scene) = (Namespace::new(), Scene::new());
-    put(&mut scene, 1, "random", "None", 1..4);
+    set_service(&mut scene, 1, "random", "None", 1..4);
     let mut syncer = start(&namespace, layout, &scene);
-    let plain = normal(&listed(&namespace, "ip"));
+    let initial_table = sorted_blocks(&list_table(&namespace, "ip"));
     let states =
         ["random", "round-robin", "source-hash"].map(|name| [(name, "None"), (name, "ClientIP")]).concat();
     for pair in states.iter().flat_map(|from| states.iter().map(move |to| [from, to])) {
         // The first change happens while no proxy runs.
-        put(&mut scene, 1, pair[0].0, pair[0].1, 1..4);
+        set_service(&mut scene, 1, pair[0].0, pair[0].1, 1..4);
         syncer = start(&namespace, layout, &scene);
-        apply(&mut syncer, &mut scene, |scene| put(scene, 1, pair[1].0, pair[1].1, 1..4));
+        apply(&mut syncer, &mut scene, |scene| set_service(scene, 1, pair[1].0, pair[1].1, 1..4));
         assert_programmed(&namespace, layout, &scene);
         let counts: Vec<_> =
             frontends(&namespace, "s1").iter().map(|frontend| frontend.endpoints.len()).collect();
         assert_eq!(counts, [3; 4], "{pair:?}");
     }
-    apply(&mut syncer, &mut scene, |scene| put(scene, 1, "no-such-scheduler", "None", 1..4));
-    sweep(&mut syncer);
-    assert_eq!(normal(&listed(&namespace, "ip")), plain);
+    apply(&mut syncer, &mut scene, |scene| set_service(scene, 1, "no-such-scheduler", "None", 1..4));
+    delete_unused_chains(&mut syncer);
+    assert_eq!(sorted_blocks(&list_table(&namespace, "ip")), initial_table);
 }
 
 #[rstest]
 #[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
-fn kube_proxy_takes_scheduled_services_back(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+fn kube_proxy_takes_over_services_that_use_round_robin_or_source_hash(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+) {
     let (node, mut scene) = (Node::new(), Scene::new());
-    put(&mut scene, 1, "round-robin", "None", 1..3);
-    put(&mut scene, 2, "source-hash", "ClientIP", 1..3);
+    set_service(&mut scene, 1, "round-robin", "None", 1..3);
+    set_service(&mut scene, 2, "source-hash", "ClientIP", 1..3);
     start(&node.network.node, layout, &scene);
     drop(kube_proxy::KubeProxy::start(&node.network, &scene));
-    let listing = listed(&node.network.node, "ip");
+    let listing = list_table(&node.network.node, "ip");
     assert!(!listing.contains("numgen inc") && !listing.contains("jhash"), "{listing}");
-    let endpoints = [1, 2].map(|host| address(V4, ENDPOINTS, host));
+    let endpoints = [1, 2].map(|host| address(V4, ENDPOINT_NETWORK, host));
     assert!(
-        node.reached([1, 2].into_iter().map(|n| (1, node_port(V4, n))))
+        node.connect_all([1, 2].into_iter().map(|n| (1, node_port(V4, n))))
             .iter()
             .all(|ip| endpoints.contains(ip))
     );
 }
 
 /// Adds Services for the round-robin and source-hash schedulers, with and without affinity.
-pub(crate) fn add_all(scene: &mut Scene) {
+pub(crate) fn add_scheduler_services(scene: &mut Scene) {
     for (n, scheduler) in [(200, "round-robin"), (202, "source-hash")] {
-        put(scene, n, scheduler, "None", 1..4);
-        put(scene, n + 1, scheduler, "ClientIP", 1..4);
+        set_service(scene, n, scheduler, "None", 1..4);
+        set_service(scene, n + 1, scheduler, "ClientIP", 1..4);
     }
 }

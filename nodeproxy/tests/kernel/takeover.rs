@@ -23,14 +23,14 @@ use crate::{
     namespace::Namespace,
     network::Network,
     proxy::settle,
-    rules::{listed, normal},
-    scene::{Scene, full, ready},
+    rules::{list_table, sorted_blocks},
+    scene::{Scene, ready, sample_scene},
 };
 
 /// A table that kube-proxy left. It has two Services with outdated endpoints, one deleted Service, and one Service without endpoints.
-const LEFT: &str = include_str!("left-by-kube-proxy.nft");
+const KUBE_PROXY_TABLE: &str = include_str!("left-by-kube-proxy.nft");
 
-fn web() -> Scene {
+fn web_scene() -> Scene {
     let mut scene = Scene::new();
     let ports = json!([{"name": "http", "port": 80, "nodePort": 30080}]);
     scene.service("web", &json!({"type": "NodePort", "clusterIPs": ["10.96.0.30"], "ports": ports}));
@@ -43,30 +43,30 @@ fn echo(at: &Namespace, port: u16) {
     let listener = at.enter(|| TcpListener::bind(("0.0.0.0", port)).unwrap());
     thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        let mut word = [0; 4];
-        while stream.read_exact(&mut word).is_ok() {
-            stream.write_all(&word).unwrap();
+        let mut payload = [0; 4];
+        while stream.read_exact(&mut payload).is_ok() {
+            stream.write_all(&payload).unwrap();
         }
     });
 }
 
-fn round_trip(stream: &mut TcpStream, word: [u8; 4]) -> [u8; 4] {
-    let mut back = [0; 4];
-    stream.write_all(&word).unwrap();
-    stream.read_exact(&mut back).unwrap();
-    back
+fn round_trip(stream: &mut TcpStream, payload: [u8; 4]) -> [u8; 4] {
+    let mut echoed = [0; 4];
+    stream.write_all(&payload).unwrap();
+    stream.read_exact(&mut echoed).unwrap();
+    echoed
 }
 
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn kube_proxys_table_is_taken_over_without_breaking_connections() {
     let (network, fresh) = (Network::new(), Namespace::new());
-    let scene = web();
-    network.node.load(LEFT);
+    let scene = web_scene();
+    network.node.load(KUBE_PROXY_TABLE);
     // The old table sends connections to a port that the new table does not use.
     echo(&network.pod, 9090);
-    let front: SocketAddr = "10.96.0.30:80".parse().unwrap();
-    let mut stream = network.client.enter(|| TcpStream::connect(front).unwrap());
+    let frontend: SocketAddr = "10.96.0.30:80".parse().unwrap();
+    let mut stream = network.client.enter(|| TcpStream::connect(frontend).unwrap());
     assert_eq!(round_trip(&mut stream, *b"old?"), *b"old?");
     let (report, mut syncer) = network.node.enter(|| {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
@@ -78,7 +78,7 @@ fn kube_proxys_table_is_taken_over_without_breaking_connections() {
     // Unused chains are deleted a moment later. The table then equals a table that was written from scratch.
     syncer.overdue(Instant::now() + std::time::Duration::from_secs(2));
     fresh.enter(|| settle(&mut Syncer::new(Netlink::open().unwrap(), &[Family::V4]), &scene, Instant::now()));
-    assert_eq!(normal(&listed(&network.node, "ip")), normal(&listed(&fresh, "ip")));
+    assert_eq!(sorted_blocks(&list_table(&network.node, "ip")), sorted_blocks(&list_table(&fresh, "ip")));
 }
 
 #[test]
@@ -88,29 +88,29 @@ fn a_table_that_is_neither_ours_nor_kube_proxys_is_left_alone() {
     namespace.load(
         "table ip kube-proxy { comment \"mine\"; chain input { type filter hook input priority 0; drop; }; }",
     );
-    let before = listed(&namespace, "ip");
+    let before = list_table(&namespace, "ip");
     namespace.enter(|| {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
-        let scene = web();
+        let scene = web_scene();
         let report = syncer.step(scene.known(), Instant::now());
         let error = report.stopped.expect("the table belongs to another program");
         assert!(matches!(error, RunError::Foreign { .. }), "{error}");
         assert!(error.to_string().contains("\"mine\""), "{error}");
         assert!(syncer.clean_up().is_err(), "the cleanup must not remove the table");
     });
-    assert_eq!(listed(&namespace, "ip"), before);
+    assert_eq!(list_table(&namespace, "ip"), before);
 }
 
 /// A kernel that fails after a number of transactions, to simulate a proxy that is killed.
-struct Killed {
+struct FailingKernel {
     kernel: Netlink,
-    left: usize,
+    transactions_left: usize,
 }
 
-impl Kernel for Killed {
+impl Kernel for FailingKernel {
     fn apply(&mut self, ops: &[Op], family: Family) -> Result<usize, RunError> {
-        let gone = || RunError::NotAllowed(std::io::Error::other("killed"));
-        self.left = self.left.checked_sub(1).ok_or_else(gone)?;
+        let killed_error = || RunError::NotAllowed(std::io::Error::other("killed"));
+        self.transactions_left = self.transactions_left.checked_sub(1).ok_or_else(killed_error)?;
         self.kernel.apply(ops, family)
     }
 
@@ -126,29 +126,33 @@ impl Kernel for Killed {
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn the_next_proxy_completes_the_table_that_a_killed_one_left() {
-    let mut scene = full();
-    scene.many(700);
-    let whole = Namespace::new();
-    let transactions = whole.enter(|| {
+    let mut scene = sample_scene();
+    scene.add_services(700);
+    let uninterrupted = Namespace::new();
+    let transactions = uninterrupted.enter(|| {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
         settle(&mut syncer, &scene, Instant::now()).transactions
     });
     assert!(transactions >= 3, "{transactions}");
-    let wanted = normal(&listed(&whole, "ip"));
-    for left in 0..transactions {
+    let wanted = sorted_blocks(&list_table(&uninterrupted, "ip"));
+    for transactions_left in 0..transactions {
         let namespace = Namespace::new();
         namespace.enter(|| {
             let now = Instant::now();
-            let kernel = Killed { kernel: Netlink::open().unwrap(), left };
+            let kernel = FailingKernel { kernel: Netlink::open().unwrap(), transactions_left };
             let report: Report = Syncer::new(kernel, &[Family::V4]).step(scene.known(), now);
-            assert!(report.stopped.is_some(), "{left}");
+            assert!(report.stopped.is_some(), "{transactions_left}");
             let mut next = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
             let report = settle(&mut next, &scene, now);
             assert!(
-                report.transactions <= transactions - left,
+                report.transactions <= transactions - transactions_left,
                 "committed rules are not written again: {report:?}"
             );
         });
-        assert_eq!(normal(&listed(&namespace, "ip")), wanted, "after {left} transactions");
+        assert_eq!(
+            sorted_blocks(&list_table(&namespace, "ip")),
+            wanted,
+            "after {transactions_left} transactions"
+        );
     }
 }

@@ -15,8 +15,8 @@ use crate::{
     iptables::Iptables,
     kube_proxy::serve,
     namespace::Namespace,
-    network::{Network, udp_answers},
-    proxy::{BOTH, start},
+    network::{Network, wait_for_udp_response},
+    proxy::{BOTH_FAMILIES, start},
     scene::{Scene, ready},
 };
 
@@ -29,7 +29,7 @@ impl Agent {
         let settings = Settings {
             node_name: "one".to_owned(),
             proxy_name: None,
-            families: BOTH.to_vec(),
+            families: BOTH_FAMILIES.to_vec(),
             rules: scene.settings.clone(),
             health: None,
             metrics: None,
@@ -58,7 +58,7 @@ impl Drop for Agent {
 }
 
 /// A UDP Service on port 53 of 10.96.0.`n` and fd00:96::`n`, and on node port 30000 + `n`.
-fn dns(scene: &mut Scene, n: u16, external_ips: &[&str], endpoints: &Value) {
+fn set_dns_service(scene: &mut Scene, n: u16, external_ips: &[&str], endpoints: &Value) {
     let name = format!("dns-{n}");
     scene.service(
         &name,
@@ -69,10 +69,10 @@ fn dns(scene: &mut Scene, n: u16, external_ips: &[&str], endpoints: &Value) {
 }
 
 /// A new flow that has been answered by `pod`.
-fn flow(from: &Namespace, to: &str, pod: &str) -> UdpSocket {
+fn open_flow(from: &Namespace, to: &str, pod: &str) -> UdpSocket {
     let socket = from.enter(|| UdpSocket::bind(if to.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" }));
     let socket = socket.unwrap();
-    udp_answers(&socket, to, pod).unwrap();
+    wait_for_udp_response(&socket, to, pod).unwrap();
     socket
 }
 
@@ -81,7 +81,7 @@ fn flow(from: &Namespace, to: &str, pod: &str) -> UdpSocket {
 #[case("198.51.100.0/24", "198.51.100.7:30001", ["10.7.0.2", "10.7.1.2"])]
 #[case("2001:db8:5::/64", "[2001:db8:5::7]:30001", ["fd00:70::2", "fd00:70::1:2"])]
 #[ignore = "needs root, ip and nft"]
-fn a_flow_to_a_node_port_on_a_local_route_moves(
+fn a_flow_to_a_node_port_on_a_local_route_is_moved_to_the_new_endpoint(
     #[case] route: &str,
     #[case] to: &str,
     #[case] pods: [&str; 2],
@@ -89,32 +89,33 @@ fn a_flow_to_a_node_port_on_a_local_route_moves(
     let (network, mut scene) = (Network::new(), Scene::new());
     scene.settings.node_port_addresses = NodePortAddresses::All;
     network.node.ip(&["route", "add", "local", route, "dev", "lo"]);
-    dns(&mut scene, 1, &[], &json!([ready(pods[0], "one")]));
+    set_dns_service(&mut scene, 1, &[], &json!([ready(pods[0], "one")]));
     start(&network.node, RuleLayout::KubeProxy, &scene);
-    let socket = flow(&network.outside, to, "pod");
-    dns(&mut scene, 1, &[], &json!([ready(pods[1], "two")]));
+    let socket = open_flow(&network.outside, to, "pod");
+    set_dns_service(&mut scene, 1, &[], &json!([ready(pods[1], "two")]));
     let _agent = Agent::start(&network, &scene, Backend::Nftables, RuleLayout::KubeProxy);
-    udp_answers(&socket, to, "remote").unwrap();
+    wait_for_udp_response(&socket, to, "remote").unwrap();
 }
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn the_flows_of_an_address_that_two_services_claim_stay() {
+fn valid_flows_are_kept_if_two_services_claim_their_address() {
     let (network, mut scene) = (Network::new(), Scene::new());
     let (pod, remote) = (ready("10.7.0.2", "one"), ready("10.7.1.2", "two"));
-    dns(&mut scene, 1, &["192.0.2.9"], &json!([pod]));
-    dns(&mut scene, 3, &[], &json!([pod]));
+    set_dns_service(&mut scene, 1, &["192.0.2.9"], &json!([pod]));
+    set_dns_service(&mut scene, 3, &[], &json!([pod]));
     start(&network.node, RuleLayout::KubeProxy, &scene);
-    let owned: Vec<_> = (0..20).map(|_| flow(&network.outside, "192.0.2.9:53", "pod")).collect();
-    let stale = flow(&network.outside, "10.96.0.3:53", "pod");
-    dns(&mut scene, 1, &["192.0.2.9"], &json!([pod, remote]));
-    dns(&mut scene, 2, &["192.0.2.9"], &json!([ready("10.7.0.9", "one")]));
-    dns(&mut scene, 3, &[], &json!([remote]));
+    let unaffected_flows: Vec<_> =
+        (0..20).map(|_| open_flow(&network.outside, "192.0.2.9:53", "pod")).collect();
+    let stale = open_flow(&network.outside, "10.96.0.3:53", "pod");
+    set_dns_service(&mut scene, 1, &["192.0.2.9"], &json!([pod, remote]));
+    set_dns_service(&mut scene, 2, &["192.0.2.9"], &json!([ready("10.7.0.9", "one")]));
+    set_dns_service(&mut scene, 3, &[], &json!([remote]));
     let _agent = Agent::start(&network, &scene, Backend::Nftables, RuleLayout::KubeProxy);
     // The proxy deletes all stale flows in one pass, so once this flow has moved, the cleanup is complete.
-    udp_answers(&stale, "10.96.0.3:53", "remote").unwrap();
-    for socket in owned {
-        udp_answers(&socket, "192.0.2.9:53", "pod").unwrap();
+    wait_for_udp_response(&stale, "10.96.0.3:53", "remote").unwrap();
+    for socket in unaffected_flows {
+        wait_for_udp_response(&socket, "192.0.2.9:53", "pod").unwrap();
     }
 }
 
@@ -128,16 +129,16 @@ fn the_flows_of_a_service_deleted_during_a_restart_are_removed(
     #[case] layout: RuleLayout,
 ) {
     let (network, mut scene) = (Network::new(), Scene::new());
-    dns(&mut scene, 1, &[], &json!([ready("10.7.0.2", "one")]));
+    set_dns_service(&mut scene, 1, &[], &json!([ready("10.7.0.2", "one")]));
     match backend {
         Backend::Iptables => drop(Iptables::start(&network.node, &scene)),
         _ => drop(start(&network.node, layout, &scene)),
     }
-    let flows = ["10.96.0.1:53", "192.168.7.1:30001"].map(|to| (flow(&network.client, to, "pod"), to));
+    let flows = ["10.96.0.1:53", "192.168.7.1:30001"].map(|to| (open_flow(&network.client, to, "pod"), to));
     scene.delete_service("dns-1");
     let _agent = Agent::start(&network, &scene, backend, layout);
     for (socket, to) in flows {
         // The request is rejected or times out. Both are reported as errors of the operating system.
-        udp_answers(&socket, to, "os error").unwrap();
+        wait_for_udp_response(&socket, to, "os error").unwrap();
     }
 }

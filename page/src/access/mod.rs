@@ -31,7 +31,7 @@ pub(crate) struct Sessions {
 /// The token behind a link or session, and when the link or session was created or last used.
 struct Secret {
     token: Arc<str>,
-    at: Instant,
+    last_used: Instant,
 }
 
 impl fmt::Debug for Sessions {
@@ -63,7 +63,7 @@ impl Sessions {
     pub(crate) fn token(&mut self, session: &str, now: Instant) -> Option<Arc<str>> {
         remove_expired(&mut self.sessions, SESSION_IDLE_TIMEOUT, now);
         let session = self.sessions.get_mut(session)?;
-        session.at = now;
+        session.last_used = now;
         Some(Arc::clone(&session.token))
     }
 
@@ -81,21 +81,22 @@ fn insert_secret(
 ) -> String {
     remove_expired(secrets, lifetime, now);
     while secrets.len() >= MAX_SECRETS
-        && let Some(oldest) = secrets.iter().min_by_key(|(_, secret)| secret.at).map(|(name, _)| name.clone())
+        && let Some(oldest) =
+            secrets.iter().min_by_key(|(_, secret)| secret.last_used).map(|(name, _)| name.clone())
     {
         secrets.remove(&oldest);
     }
-    let name = random();
-    secrets.insert(name.clone(), Secret { token, at: now });
+    let name = random_secret();
+    secrets.insert(name.clone(), Secret { token, last_used: now });
     name
 }
 
 fn remove_expired(secrets: &mut HashMap<String, Secret>, lifetime: Duration, now: Instant) {
-    secrets.retain(|_, secret| now.duration_since(secret.at) < lifetime);
+    secrets.retain(|_, secret| now.duration_since(secret.last_used) < lifetime);
 }
 
 /// Returns an unguessable string with 244 random bits.
-fn random() -> String {
+fn random_secret() -> String {
     format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple())
 }
 

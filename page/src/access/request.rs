@@ -69,7 +69,8 @@ fn is_allowed_host(host: &str, names: &[String]) -> bool {
     let name = authority.host();
     let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
     let known = names.iter().map(String::as_str).chain(["localhost"]);
-    address.parse::<std::net::IpAddr>().is_ok() || known.into_iter().any(|own| name.eq_ignore_ascii_case(own))
+    address.parse::<std::net::IpAddr>().is_ok()
+        || known.into_iter().any(|allowed| name.eq_ignore_ascii_case(allowed))
 }
 
 /// Returns the bearer token of a request, if it has one.

@@ -6,7 +6,7 @@ use service_allocators::load_balancer::Pool;
 use service_api::crds::servicepool::CoolingValue;
 use service_api::crds::{LoadBalancerPool, loadbalancerpool::AddressReservation, metallb::IPAddressPool};
 
-use super::{Kind, Shown, text};
+use super::{Kind, TableObject, json_text};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -49,7 +49,7 @@ impl<'a> Row<'a> {
     }
 }
 
-impl Shown for LoadBalancerPool {
+impl TableObject for LoadBalancerPool {
     const KIND: Kind = Kind::BalancerPools;
 
     fn meta(&self) -> &ObjectMeta {
@@ -59,7 +59,7 @@ impl Shown for LoadBalancerPool {
     fn row(&self) -> String {
         let mut conditions = self.status.iter().flat_map(|status| &status.conditions);
         let not_ready = conditions.find(|condition| condition.type_ == "Ready" && condition.status != "True");
-        text(&Row {
+        json_text(&Row {
             reservations: &self.spec.reservations,
             cool_down_seconds: self.spec.cool_down_seconds,
             cooling_down: self.status.as_ref().map_or(&[], |status| &status.cooling_down),
@@ -69,7 +69,7 @@ impl Shown for LoadBalancerPool {
     }
 }
 
-impl Shown for IPAddressPool {
+impl TableObject for IPAddressPool {
     const KIND: Kind = Kind::MetalLbPools;
 
     fn meta(&self) -> &ObjectMeta {
@@ -77,7 +77,7 @@ impl Shown for IPAddressPool {
     }
 
     fn row(&self) -> String {
-        text(&Row::new(&self.metadata, &Pool::all([], [self], [])))
+        json_text(&Row::new(&self.metadata, &Pool::all([], [self], [])))
     }
 }
 

@@ -12,7 +12,7 @@ use service_allocators::{
 use service_api::crds::servicepool::CoolingValue;
 use service_api::crds::{NodePortRangeSpec, NodePortSpec, Role, ServicePoolSpec, nodeport::Purpose};
 
-use super::{Kind, Shown, created, list, slim, text};
+use super::{Kind, TableObject, created, json_text, list, slim};
 
 /// The label with a node's zone.
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -43,7 +43,7 @@ impl<'a> HolderRow<'a> {
     }
 }
 
-impl Shown for Address {
+impl TableObject for Address {
     const KIND: Kind = Kind::Addresses;
 
     fn meta(&self) -> &ObjectMeta {
@@ -62,7 +62,7 @@ impl Shown for Address {
         let holder =
             HolderRow::new(&parent.resource, parent.namespace.as_deref().unwrap_or_default(), &parent.name);
         let ip = self.metadata.name.as_deref().unwrap_or_default();
-        text(&Row { ip, holder, created: created(&self.metadata) })
+        json_text(&Row { ip, holder, created: created(&self.metadata) })
     }
 }
 
@@ -132,7 +132,7 @@ fn not_ready(conditions: &[Condition]) -> Option<&Condition> {
     conditions.iter().find(|condition| condition.r#type == "Ready" && condition.status != "True")
 }
 
-impl Shown for Cidr {
+impl TableObject for Cidr {
     const KIND: Kind = Kind::Cidrs;
 
     fn meta(&self) -> &ObjectMeta {
@@ -151,7 +151,7 @@ impl Shown for Cidr {
             deleting: bool,
         }
         let cidrs = self.spec.cidrs.iter().flatten();
-        text(&Row {
+        json_text(&Row {
             name: self.metadata.name.as_deref().unwrap_or_default(),
             ranges: cidrs.filter_map(|cidr| cidr.parse().ok()).map(RangeRow::of).collect(),
             not_ready: not_ready(conditions(self.status.as_ref())).map(|condition| &*condition.message),
@@ -168,7 +168,7 @@ pub(crate) struct NodePort {
     spec: NodePortSpec,
 }
 
-impl Shown for NodePort {
+impl TableObject for NodePort {
     const KIND: Kind = Kind::NodePorts;
 
     fn meta(&self) -> &ObjectMeta {
@@ -187,7 +187,7 @@ impl Shown for NodePort {
             created: Option<i64>,
         }
         let parent = &self.spec.parent_ref;
-        text(&Row {
+        json_text(&Row {
             name: self.metadata.name.as_deref().unwrap_or_default(),
             holder: HolderRow::new(&parent.resource, &parent.namespace, &parent.name),
             protocols: &self.spec.protocols,
@@ -222,13 +222,13 @@ struct PortRangeRow<'a> {
     deleting: bool,
 }
 
-fn band_of(spec: &NodePortRangeSpec) -> u64 {
+fn static_band_size(spec: &NodePortRangeSpec) -> u64 {
     let given = spec.lower_band.and_then(|band| u64::try_from(band).ok());
     given
         .unwrap_or_else(|| port_band(u32::try_from(spec.last_port - spec.first_port + 1).unwrap_or_default()))
 }
 
-impl Shown for PortRange {
+impl TableObject for PortRange {
     const KIND: Kind = Kind::PortRanges;
 
     fn meta(&self) -> &ObjectMeta {
@@ -236,11 +236,11 @@ impl Shown for PortRange {
     }
 
     fn row(&self) -> String {
-        text(&PortRangeRow {
+        json_text(&PortRangeRow {
             name: self.metadata.name.as_deref().unwrap_or_default(),
             first: self.spec.first_port,
             last: self.spec.last_port,
-            band: if self.spec.role == Role::Dynamic { band_of(&self.spec) } else { 0 },
+            band: if self.spec.role == Role::Dynamic { static_band_size(&self.spec) } else { 0 },
             role: self.spec.role,
             not_ready: not_ready(conditions(self.status.as_ref())).map(|condition| &*condition.message),
             deleting: self.metadata.deletion_timestamp.is_some(),
@@ -258,7 +258,7 @@ pub(crate) struct Pool {
     status: Option<Status>,
 }
 
-impl Shown for Pool {
+impl TableObject for Pool {
     const KIND: Kind = Kind::Pools;
 
     fn meta(&self) -> &ObjectMeta {
@@ -282,7 +282,7 @@ impl Shown for Pool {
         let filling =
             conditions.iter().find(|condition| condition.r#type == "Filling" && condition.status == "True");
         let parts = self.spec.addresses.iter().filter_map(|part| part.parse().ok());
-        text(&Row {
+        json_text(&Row {
             name: self.metadata.name.as_deref().unwrap_or_default(),
             parts: parts.map(RangeRow::of).collect(),
             spec: &self.spec,
@@ -300,7 +300,7 @@ pub(crate) struct Node {
     pub(crate) metadata: ObjectMeta,
 }
 
-impl Shown for Node {
+impl TableObject for Node {
     const KIND: Kind = Kind::Nodes;
 
     fn meta(&self) -> &ObjectMeta {
@@ -315,7 +315,10 @@ impl Shown for Node {
             zone: Option<&'a str>,
         }
         let zone = self.metadata.labels.as_ref().and_then(|labels| labels.get(ZONE_LABEL));
-        text(&Row { name: self.metadata.name.as_deref().unwrap_or_default(), zone: zone.map(String::as_str) })
+        json_text(&Row {
+            name: self.metadata.name.as_deref().unwrap_or_default(),
+            zone: zone.map(String::as_str),
+        })
     }
 }
 
@@ -325,7 +328,7 @@ mod tests {
 
     use super::*;
 
-    fn row<S: Shown>(object: Value) -> Value {
+    fn row<S: TableObject>(object: Value) -> Value {
         serde_json::from_str(&serde_json::from_value::<S>(object).unwrap().row()).unwrap()
     }
 
@@ -369,8 +372,8 @@ mod tests {
         let expected =
             json!({"name": "kubernetes", "first": 30000, "last": 32767, "band": 86, "role": "Dynamic"});
         assert_eq!(row::<PortRange>(range), expected);
-        let closed = json!({"metadata": {"name": "x"}, "spec": {"firstPort": 40000, "lastPort": 40100, "role": "Excluded", "lowerBand": 7}});
-        assert_eq!(row::<PortRange>(closed)["band"], 0);
+        let excluded = json!({"metadata": {"name": "x"}, "spec": {"firstPort": 40000, "lastPort": 40100, "role": "Excluded", "lowerBand": 7}});
+        assert_eq!(row::<PortRange>(excluded)["band"], 0);
     }
 
     #[test]

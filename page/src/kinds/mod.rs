@@ -98,7 +98,7 @@ impl Kind {
 }
 
 /// An object that the web UI reads and converts to a row.
-pub(crate) trait Shown: DeserializeOwned + Clone + Debug + Send + Sync + 'static {
+pub(crate) trait TableObject: DeserializeOwned + Clone + Debug + Send + Sync + 'static {
     /// The kind.
     const KIND: Kind;
     /// Returns the metadata. Only the name, namespace, resource version, labels and timestamps are used.
@@ -117,7 +117,7 @@ pub(crate) fn key_of(meta: &ObjectMeta) -> String {
 }
 
 /// Serializes a row. This cannot fail for the types in rows, but the fallback is an empty row.
-fn text(row: &impl Serialize) -> String {
+fn json_text(row: &impl Serialize) -> String {
     serde_json::to_string(row).unwrap_or_else(|_| "{}".to_owned())
 }
 

@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::{apis::meta::v1::ObjectMeta, util::intstr::I
 use serde::{Deserialize, Serialize};
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION};
 
-use super::{Kind, Shown, created, list, slim, text};
+use super::{Kind, TableObject, created, json_text, list, slim};
 
 /// The fields that are read from a Service.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -136,7 +136,7 @@ struct PortRow<'a> {
     node: Option<i32>,
 }
 
-impl Shown for Service {
+impl TableObject for Service {
     const KIND: Kind = Kind::Services;
 
     fn meta(&self) -> &ObjectMeta {
@@ -150,9 +150,9 @@ impl Shown for Service {
             ips.extend(spec.cluster_ip.as_deref().filter(|ip| !ip.is_empty()));
         }
         let ingress = self.status.load_balancer.ingress.iter();
-        let condition = |name| self.status.conditions.iter().find(|own| own.r#type == name);
-        let message = |name| condition(name).map(|own| own.message.as_str());
-        text(&Row {
+        let condition = |name| self.status.conditions.iter().find(|candidate| candidate.r#type == name);
+        let message = |name| condition(name).map(|candidate| candidate.message.as_str());
+        json_text(&Row {
             ns: self.metadata.namespace.as_deref().unwrap_or_default(),
             name: self.metadata.name.as_deref().unwrap_or_default(),
             r#type: spec.r#type.as_deref().unwrap_or("ClusterIP"),
@@ -164,13 +164,13 @@ impl Shown for Service {
             external_ips: &spec.external_ips,
             assignment: message(ASSIGNED_CONDITION),
             announcement: message(ANNOUNCED_CONDITION),
-            announced: condition(ANNOUNCED_CONDITION).is_some_and(|own| own.status == "True"),
+            announced: condition(ANNOUNCED_CONDITION).is_some_and(|candidate| candidate.status == "True"),
             health: spec.health_check_node_port.filter(|port| *port > 0),
-            internal: unless(spec.internal_traffic_policy.as_deref(), "Cluster"),
-            external: unless(spec.external_traffic_policy.as_deref(), "Cluster"),
+            internal: non_default(spec.internal_traffic_policy.as_deref(), "Cluster"),
+            external: non_default(spec.external_traffic_policy.as_deref(), "Cluster"),
             distribution: spec.traffic_distribution.as_deref(),
             not_ready_too: spec.publish_not_ready_addresses.unwrap_or_default(),
-            affinity: unless(spec.session_affinity.as_deref(), "None"),
+            affinity: non_default(spec.session_affinity.as_deref(), "None"),
             created: created(&self.metadata),
             deleting: self.metadata.deletion_timestamp.is_some(),
         })
@@ -188,8 +188,8 @@ fn port(port: &ServicePort) -> PortRow<'_> {
 }
 
 /// Returns the value, unless it is the default.
-fn unless<'a>(value: Option<&'a str>, usual: &str) -> Option<&'a str> {
-    value.filter(|value| *value != usual)
+fn non_default<'a>(value: Option<&'a str>, default_value: &str) -> Option<&'a str> {
+    value.filter(|value| *value != default_value)
 }
 
 #[cfg(test)]
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_row_has_the_addresses_and_ports_of_its_service() {
-        let whole = json!({
+        let all_fields = json!({
             "metadata": {"namespace": "demo", "name": "lb", "creationTimestamp": "2026-12-01T00:00:00Z", "deletionTimestamp": "2026-12-01T00:00:01Z"},
             "spec": {
                 "type": "LoadBalancer", "clusterIPs": ["10.96.0.7", "fd00::7"], "selector": {"app": "lb"},
@@ -233,6 +233,6 @@ mod tests {
             "assignment": "from lan", "announcement": "by node-1",
             "distribution": "PreferSameZone", "notReadyToo": true, "created": 1_796_083_200_000_i64, "deleting": true
         });
-        assert_eq!(row(whole), expected);
+        assert_eq!(row(all_fields), expected);
     }
 }

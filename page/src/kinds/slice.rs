@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, Shown, list, slim, text};
+use super::{Kind, TableObject, json_text, list, slim};
 
 /// The label that names a slice's Service.
 pub(crate) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
@@ -116,7 +116,7 @@ pub(crate) enum Condition {
 
 impl Conditions {
     /// Summarizes the conditions. If unset, `ready` defaults to true, `serving` to the value of `ready`, and `terminating` to false.
-    pub(crate) fn meaning(self) -> Condition {
+    pub(crate) fn summarize(self) -> Condition {
         let ready = self.ready.unwrap_or(true);
         let serving = self.serving.unwrap_or(ready);
         match (self.terminating.unwrap_or(false), ready, serving) {
@@ -163,7 +163,7 @@ impl Slice {
     }
 }
 
-impl Shown for Slice {
+impl TableObject for Slice {
     const KIND: Kind = Kind::Slices;
 
     fn meta(&self) -> &ObjectMeta {
@@ -173,10 +173,10 @@ impl Shown for Slice {
     fn row(&self) -> String {
         let mut counts = [0; 4];
         for endpoint in &self.endpoints {
-            counts[endpoint.conditions.meaning() as usize] += 1;
+            counts[endpoint.conditions.summarize() as usize] += 1;
         }
         let hinted = |endpoint: &&Endpoint| endpoint.hints.as_ref().is_some_and(|hints| !hints.is_empty());
-        text(&Row {
+        json_text(&Row {
             ns: self.metadata.namespace.as_deref().unwrap_or_default(),
             name: self.metadata.name.as_deref().unwrap_or_default(),
             service: self.service(),
@@ -204,7 +204,7 @@ mod tests {
     // With publishNotReadyAddresses, the endpoint gets traffic regardless of its other conditions.
     #[case(json!({"ready": true, "serving": false, "terminating": true}), Condition::Ready)]
     fn conditions_are_summarized(#[case] given: Value, #[case] expected: Condition) {
-        assert_eq!(serde_json::from_value::<Conditions>(given).unwrap().meaning(), expected);
+        assert_eq!(serde_json::from_value::<Conditions>(given).unwrap().summarize(), expected);
     }
 
     #[test]

@@ -22,14 +22,15 @@ pub(super) fn transitions(report: &SliceReport) -> Vec<Transition<'_>> {
 
     let removals = report.decision.split([',', ';']).find_map(|part| part.trim().strip_prefix('-'));
     let removals = removals.and_then(|text| text.split(' ').next()?.parse::<usize>().ok()).unwrap_or(0);
-    let reasons_agree = report.left.iter().filter(|entry| state_if_kept(entry).is_none()).count() == removals;
+    let reasons_match_removals =
+        report.left.iter().filter(|entry| state_if_kept(entry).is_none()).count() == removals;
     let left = report.left.iter().map(|entry| {
-        let to = match (removals == report.left.len(), reasons_agree) {
+        let to = match (removals == report.left.len(), reasons_match_removals) {
             (true, _) => None,
             (false, true) => state_if_kept(entry),
             (false, false) => Some(State::Unknown),
         };
-        let was_ready = reasons_agree && to.is_some() && why(entry) != "no longer serving";
+        let was_ready = reasons_match_removals && to.is_some() && why(entry) != "no longer serving";
         Transition { entry, from: Some(if was_ready { State::Ready } else { State::Unknown }), to }
     });
     joined.chain(unready).chain(left).collect()

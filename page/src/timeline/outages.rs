@@ -65,11 +65,11 @@ impl<'a> Outages<'a> {
             let left = last_to_leave(family, report, transitions);
             self.last_to_leave.extend(left.first().copied().map(|entry| entry.name.as_str()));
             let was_ready = transitions.iter().any(|transition| transition.from == Some(State::Ready));
-            let is_in_log = was_known || was_ready || report.is_creation();
+            let start_is_logged = was_known || was_ready || report.is_creation();
             OpenOutage {
                 shortage,
                 start: at,
-                start_is_known: is_in_log && why_late(report, &left).is_none(),
+                start_is_known: start_is_logged && late_publication_reason(report, &left).is_none(),
                 cause: cause(shortage, report, &left),
                 is_dual_stack: readiness.family.is_some(),
                 empty_since: None,
@@ -140,18 +140,19 @@ impl OpenOutage<'_> {
         let endpoint = family.map_or_else(|| "endpoint".to_owned(), |family| format!("{family} endpoint"));
         let ports = if self.shortage == Shortage::MissingPort { " with every targetPort" } else { "" };
         let length = describe_length(end - self.start);
-        let is_whole =
+        let length_is_exact =
             self.start_is_known && !has_clock_step && matches!(ending, Ending::Recovered | Ending::Deleted);
         let period = match ending {
             Ending::Ongoing if end == self.start => "at the end of the log".to_owned(),
             Ending::Ongoing if self.start_is_known => format!("for {length} so far"),
-            _ if is_whole => format!("for {length}"),
+            _ if length_is_exact => format!("for {length}"),
             _ if end == self.start => "for an unknown time".to_owned(),
             _ => format!("for at least {length}"),
         };
         let waiting = self.describe_waiting(end, ending);
-        let story: Vec<&str> = std::iter::once(&self.cause).chain(&waiting).map(String::as_str).collect();
-        let description = format!("no ready {endpoint}{ports} {period}; {}", story.join("; then "));
+        let explanations: Vec<&str> =
+            std::iter::once(&self.cause).chain(&waiting).map(String::as_str).collect();
+        let description = format!("no ready {endpoint}{ports} {period}; {}", explanations.join("; then "));
         Outage {
             start: self.start,
             end,
@@ -180,9 +181,9 @@ impl OpenOutage<'_> {
         let unusual = ranked.clone().filter(|(_, entry)| !is_routine(why(entry)));
         let mut reasons = BTreeSet::new();
         let distinct = latest.into_iter().chain(unusual).filter(|&(_, entry)| reasons.insert(why(entry)));
-        let mut named: BTreeMap<usize, &Entry> = distinct.take(MAX_NAMED_PODS).collect();
-        if named.is_empty() {
-            named.extend(ranked.take(1));
+        let mut named_pods: BTreeMap<usize, &Entry> = distinct.take(MAX_NAMED_PODS).collect();
+        if named_pods.is_empty() {
+            named_pods.extend(ranked.take(1));
         }
         let first_pod = self.waiting.first().map(|(at, _)| *at);
         let empty = self.empty_since.and_then(|since| match (first_pod.unwrap_or(end) - since, first_pod) {
@@ -192,7 +193,10 @@ impl OpenOutage<'_> {
             (_, None) if ending == Ending::Ongoing => Some("it had no pods".to_owned()),
             _ => None,
         });
-        empty.into_iter().chain(named.into_values().map(|entry| describe_pod(entry, "not ready"))).collect()
+        empty
+            .into_iter()
+            .chain(named_pods.into_values().map(|entry| describe_pod(entry, "not ready")))
+            .collect()
     }
 }
 
@@ -205,7 +209,7 @@ fn last_to_leave<'a>(
     let could_be_ready =
         |transition: &&Transition<'a>| matches!(transition.from, Some(State::Ready | State::Unknown));
     let ready: BTreeSet<&str> =
-        transitions.iter().filter(could_be_ready).map(|one| one.entry.name.as_str()).collect();
+        transitions.iter().filter(could_be_ready).map(|candidate| candidate.entry.name.as_str()).collect();
     let left = report.left.iter().filter(|entry| ready.contains(entry.name.as_str()));
     let mut left: Vec<&Entry> =
         left.filter(|entry| family.is_none_or(|family| family == family_of(entry))).collect();
@@ -227,12 +231,12 @@ fn cause(shortage: Shortage, report: &SliceReport, left: &[&Entry]) -> String {
             Some(format!("the last {} left, such as {}", left.len(), describe_pod(first, "removed")))
         }
     });
-    clauses.extend(why_late(report, left).map(str::to_owned));
+    clauses.extend(late_publication_reason(report, left).map(str::to_owned));
     if clauses.is_empty() { "its start is not in the log".to_owned() } else { clauses.join("; ") }
 }
 
 /// Returns the reason, if any, why the pods in `left` may have become unreachable before the slices showed the change.
-fn why_late(report: &SliceReport, left: &[&Entry]) -> Option<&'static str> {
+fn late_publication_reason(report: &SliceReport, left: &[&Entry]) -> Option<&'static str> {
     let first = left.first()?;
     let reasons = [
         (report.is_controller_start(), "the controller found that when it started"),

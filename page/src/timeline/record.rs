@@ -74,7 +74,8 @@ impl Record {
 }
 
 fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
-    let is_of_allocator = line.field("controller").is_some_and(|controller| ALLOCATORS.contains(&controller));
+    let is_from_allocator =
+        line.field("controller").is_some_and(|controller| ALLOCATORS.contains(&controller));
     let is_warning = line.level <= Level::WARN;
     match effect {
         Effect::Deleted => ChangeKind::Service,
@@ -82,11 +83,11 @@ fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
             ChangeKind::Service
         }
         Effect::None if line.message == "rejected a Service" => ChangeKind::Refusal,
-        Effect::None if is_warning && is_of_allocator && line.field("reason").is_some() => {
+        Effect::None if is_warning && is_from_allocator && line.field("reason").is_some() => {
             ChangeKind::Refusal
         }
         Effect::None if is_warning => ChangeKind::Warning,
-        Effect::None if is_of_allocator || line.field("objects").is_some() => ChangeKind::Allocation,
+        Effect::None if is_from_allocator || line.field("objects").is_some() => ChangeKind::Allocation,
         Effect::Slices(_) | Effect::None => ChangeKind::Endpoints,
     }
 }

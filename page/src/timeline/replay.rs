@@ -39,20 +39,20 @@ struct Replay<'a> {
     known_pods: BTreeSet<&'a str>,
     counts: BTreeMap<Family<'a>, Track<Option<Count>>>,
     /// The controller whose slices are counted.
-    counted: Option<SliceSource>,
+    counted_source: Option<SliceSource>,
     /// The IP family to assume for a count that was logged without a family, if other counts have a family.
     primary_family: Family<'a>,
     /// The resource version that resulted from each controller's last write.
     versions: BTreeMap<SliceSource, u64>,
     /// The start of the timeline, or the last deletion of the Service.
-    origin: Millis,
+    history_start: Millis,
     /// When the Service was deleted, if no line has reported a count since then.
     deleted_at: Option<Millis>,
     last_write: Option<Millis>,
     /// The time since which no write is missing from the log. After a missing write, this is `None` until the next logged write.
     complete_since: Option<Millis>,
     /// The time since which a write may be missing from the log.
-    doubt: Option<Millis>,
+    uncertain_since: Option<Millis>,
     /// The end of the terms (the periods in which the controllers ran) that were replayed so far, and the highest resource version in those
     /// terms.
     covered: (Millis, u64),
@@ -63,11 +63,12 @@ struct Replay<'a> {
 pub(super) fn replay(records: &[(Millis, &Record)], terms: &[Term], end: Millis) -> Timeline {
     let start = records.first().map_or(end, |(at, _)| *at);
     let primary_family = primary_family(records);
-    let mut replay = Replay { origin: start, covered: (start, 0), primary_family, ..Replay::default() };
+    let mut replay =
+        Replay { history_start: start, covered: (start, 0), primary_family, ..Replay::default() };
     let mut terms = terms.iter().peekable();
     for &(at, record) in records {
         while let Some(term) = terms.next_if(|term| term.start <= at) {
-            replay.begin(term);
+            replay.begin_term(term);
         }
         match &record.effect {
             Effect::Slices(report) => replay.apply(at, report),
@@ -75,7 +76,7 @@ pub(super) fn replay(records: &[(Millis, &Record)], terms: &[Term], end: Millis)
             Effect::None => {}
         }
     }
-    terms.for_each(|term| replay.begin(term));
+    terms.for_each(|term| replay.begin_term(term));
 
     let change = |&(at, record): &(Millis, &Record)| Change {
         at,
@@ -118,39 +119,42 @@ fn transitions(report: &SliceReport) -> Vec<Transition<'_>> {
 }
 
 impl<'a> Replay<'a> {
-    fn begin(&mut self, term: &Term) {
-        let (covered_until, newest) = self.covered;
+    fn begin_term(&mut self, term: &Term) {
+        let (covered_until, newest_version) = self.covered;
         self.unknown.push(Period { start: covered_until, end: term.start });
-        let own = self.counted.and_then(|source| self.versions.get(&source)).copied().unwrap_or(0);
-        let is_unchanged = term.found.is_some_and(|found| (own..=newest).contains(&found));
+        let last_written_version =
+            self.counted_source.and_then(|source| self.versions.get(&source)).copied().unwrap_or(0);
+        let is_unchanged = term.version_at_start.is_some_and(|version_at_start| {
+            (last_written_version..=newest_version).contains(&version_at_start)
+        });
         if !is_unchanged && self.last_write.is_some() {
-            self.doubt.get_or_insert(covered_until.min(term.start));
+            self.uncertain_since.get_or_insert(covered_until.min(term.start));
         }
         self.outages.note_clock_steps(&term.clock_steps);
-        self.covered = (covered_until.max(term.end), newest.max(term.newest));
+        self.covered = (covered_until.max(term.end), newest_version.max(term.newest_version));
     }
 
     fn apply(&mut self, at: Millis, report: &'a SliceReport) {
         // A line without changes can be logged before the line of a concurrent write, so its count is used only if the current count is
         // unknown.
-        if report.has_changes || self.doubt.is_some() || self.complete_since.is_none() {
+        if report.has_changes || self.uncertain_since.is_some() || self.complete_since.is_none() {
             let transitions = if report.is_complete() { transitions(report) } else { Vec::new() };
             if let Some(since) = self.missing_since(at, report, &transitions) {
-                self.forget(since, at);
+                self.mark_unknown(since, at);
             }
             if !report.is_complete() {
-                self.forget_endpoints(at, |_| true);
+                self.mark_endpoints_unknown(at, |_| true);
                 self.complete_since = None;
             } else if report.lacks_transitions() && older::hides_termination(report) {
-                self.forget_endpoints(at, |state| state == State::NotReady);
+                self.mark_endpoints_unknown(at, |state| state == State::NotReady);
             }
             let complete_since = *self.complete_since.get_or_insert(at);
             for transition in &transitions {
-                self.change(at, complete_since, report.source, transition);
+                self.apply_transition(at, complete_since, report.source, transition);
             }
-            self.count(at, report, &transitions);
+            self.update_counts(at, report, &transitions);
             self.versions.insert(report.source, report.versions.1);
-            (self.last_write, self.doubt) = (Some(at), None);
+            (self.last_write, self.uncertain_since) = (Some(at), None);
         }
         self.outages.note_waiting(at, report);
         self.note_reasons(report);
@@ -167,9 +171,10 @@ impl<'a> Replay<'a> {
         if let Some(unconfirmed) = report.unconfirmed {
             // The line names all changes, but not when they were stored.
             self.unknown.push(Period { start: last_write.max(at - unconfirmed), end: at });
-            return self.doubt;
+            return self.uncertain_since;
         }
-        let follows = self.versions.get(&report.source).map(|version| *version == report.versions.0);
+        let follows_last_write =
+            self.versions.get(&report.source).map(|version| *version == report.versions.0);
         let contradicts = !report.lacks_transitions()
             && transitions.iter().any(|transition| {
                 let track = self.track(report.source, transition.entry);
@@ -177,11 +182,12 @@ impl<'a> Replay<'a> {
                     .map(Track::current)
                     .is_some_and(|state| state != Some(State::Unknown) && state != transition.from)
             });
-        match self.doubt {
-            Some(doubt) => (follows != Some(true) || contradicts).then_some(doubt),
-            None => {
-                ((report.covers_all_slices && follows == Some(false)) || contradicts).then_some(last_write)
+        match self.uncertain_since {
+            Some(uncertain_since) => {
+                (follows_last_write != Some(true) || contradicts).then_some(uncertain_since)
             }
+            None => ((report.covers_all_slices && follows_last_write == Some(false)) || contradicts)
+                .then_some(last_write),
         }
     }
 
@@ -190,9 +196,9 @@ impl<'a> Replay<'a> {
         endpoints.find(|(key, _)| **key == (source, entry.address.as_deref())).map(|(_, track)| track)
     }
 
-    fn forget(&mut self, since: Millis, until: Millis) {
+    fn mark_unknown(&mut self, since: Millis, until: Millis) {
         self.unknown.push(Period { start: since, end: until });
-        self.forget_endpoints(since, |_| true);
+        self.mark_endpoints_unknown(since, |_| true);
         for count in self.counts.values_mut().filter(|count| count.current().is_some()) {
             count.set(since, Some(None));
         }
@@ -200,7 +206,7 @@ impl<'a> Replay<'a> {
         self.complete_since = None;
     }
 
-    fn forget_endpoints(&mut self, at: Millis, is_affected: impl Fn(State) -> bool) {
+    fn mark_endpoints_unknown(&mut self, at: Millis, is_affected: impl Fn(State) -> bool) {
         self.known_pods.retain(|name| {
             let mut is_known = false;
             for track in self.pods.get_mut(name).into_iter().flat_map(|pod| pod.endpoints.values_mut()) {
@@ -213,7 +219,7 @@ impl<'a> Replay<'a> {
         });
     }
 
-    fn change(
+    fn apply_transition(
         &mut self,
         at: Millis,
         complete_since: Millis,
@@ -225,7 +231,7 @@ impl<'a> Replay<'a> {
         let pod = self.pods.entry(entry.name.as_str()).or_insert_with(|| Pod { position, ..Pod::default() });
         let track = pod.endpoints.entry((source, entry.address.as_deref())).or_default();
         if track.is_new() && from.is_some() {
-            track.set(self.origin, Some(State::Unknown));
+            track.set(self.history_start, Some(State::Unknown));
         }
         // An earlier line would have named the endpoint if it had changed.
         if track.current() == Some(State::Unknown) {
@@ -235,11 +241,11 @@ impl<'a> Replay<'a> {
         self.known_pods.insert(entry.name.as_str());
     }
 
-    fn count(&mut self, at: Millis, report: &'a SliceReport, transitions: &[Transition<'a>]) {
-        if report.readiness.is_none() && self.counted != Some(report.source) {
+    fn update_counts(&mut self, at: Millis, report: &'a SliceReport, transitions: &[Transition<'a>]) {
+        if report.readiness.is_none() && self.counted_source != Some(report.source) {
             return;
         }
-        self.counted = Some(report.source);
+        self.counted_source = Some(report.source);
         if let Some(deleted_at) = self.deleted_at.take().filter(|_| report.is_creation()) {
             self.outages.add_absence(deleted_at, at);
         }
@@ -256,7 +262,7 @@ impl<'a> Replay<'a> {
         for (family, readiness) in families {
             let track = self.counts.entry(family).or_default();
             if self.last_write.is_none() && !report.is_creation() {
-                track.set(self.origin, Some(None));
+                track.set(self.history_start, Some(None));
             }
             let number = |number| u32::try_from(number).unwrap_or(u32::MAX);
             track.set(
@@ -282,8 +288,8 @@ impl<'a> Replay<'a> {
     }
 
     fn delete(&mut self, at: Millis) {
-        if let Some(doubt) = self.doubt.take() {
-            self.forget(doubt, at);
+        if let Some(uncertain_since) = self.uncertain_since.take() {
+            self.mark_unknown(uncertain_since, at);
         }
         self.pods
             .values_mut()
@@ -293,12 +299,13 @@ impl<'a> Replay<'a> {
         self.outages.end_all(at, Ending::Deleted);
         self.versions.clear();
         self.deleted_at = Some(at);
-        (self.origin, self.last_write, self.complete_since, self.counted) = (at, None, None, None);
+        (self.history_start, self.last_write, self.complete_since, self.counted_source) =
+            (at, None, None, None);
     }
 
     fn finish(mut self, start: Millis, end: Millis, changes: Vec<Change>) -> Timeline {
-        if let Some(doubt) = self.doubt {
-            self.forget(doubt, end);
+        if let Some(uncertain_since) = self.uncertain_since {
+            self.mark_unknown(uncertain_since, end);
         }
         let covered_until = self.covered.0.min(end);
         self.outages.end_all(covered_until, Ending::Ongoing);

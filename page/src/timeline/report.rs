@@ -30,7 +30,7 @@ pub(super) struct SliceReport {
     pub(super) left: Vec<Entry>,
     pub(super) waiting: Vec<Entry>,
     pub(super) transitions: Vec<Entry>,
-    lists: Lists,
+    list_status: ListStatus,
 }
 
 /// Which controller writes a slice. A Service has slices from both controllers while its selector is added or removed.
@@ -42,7 +42,7 @@ pub(super) enum SliceSource {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Lists {
+enum ListStatus {
     #[default]
     Complete,
     /// The lists continue in a line that has not been read yet.
@@ -84,7 +84,8 @@ impl SliceReport {
 
     pub(super) fn read_lists(&mut self, line: &LogLine<'_>) {
         // `id` is the last field in the line about a write, so a line without it was truncated.
-        let mut state = if self.has_changes && self.id.is_none() { Lists::Damaged } else { Lists::Complete };
+        let mut state =
+            if self.has_changes && self.id.is_none() { ListStatus::Damaged } else { ListStatus::Complete };
         for (name, list) in [
             ("joined", &mut self.joined),
             ("unready", &mut self.unready),
@@ -95,20 +96,20 @@ impl SliceReport {
             match line.field(name).map(parse_entries) {
                 Some(Some((entries, more))) => {
                     list.extend(entries);
-                    state = state.max(if more > 0 { Lists::Continued } else { Lists::Complete });
+                    state = state.max(if more > 0 { ListStatus::Continued } else { ListStatus::Complete });
                 }
-                Some(None) => state = Lists::Damaged,
+                Some(None) => state = ListStatus::Damaged,
                 None => {}
             }
         }
-        if self.lists != Lists::Damaged {
-            self.lists = state;
+        if self.list_status != ListStatus::Damaged {
+            self.list_status = state;
         }
     }
 
     /// Whether the lists name every endpoint that changed.
     pub(super) fn is_complete(&self) -> bool {
-        self.lists == Lists::Complete
+        self.list_status == ListStatus::Complete
     }
 
     /// Whether the line is from release 0.5.0, or reports no change of an endpoint's state.

@@ -14,7 +14,7 @@ use super::model::{LogLine, Millis};
 /// The controllers that publish endpoints.
 const CONTROLLERS: [Controller; 3] = [Controller::Slices, Controller::Mirrors, Controller::Endpoints];
 /// The messages that are logged when a process starts, when the lab starts, and when a replica takes the Lease.
-const BOUNDARIES: [&str; 3] = ["metrics and readiness", "serving", "leading"];
+const STARTUP_MESSAGES: [&str; 3] = ["metrics and readiness", "serving", "leading"];
 /// The threads of a process can log this far out of order.
 const MAX_LOG_REORDERING: Millis = 1000;
 
@@ -30,9 +30,9 @@ pub(super) struct Term {
     pub(super) start: Millis,
     pub(super) end: Millis,
     /// The highest resource version of the slices that the controller found at its start. Release 0.5.0 does not log it.
-    pub(super) found: Option<u64>,
+    pub(super) version_at_start: Option<u64>,
     /// The highest resource version of the slices that the controller found or wrote.
-    pub(super) newest: u64,
+    pub(super) newest_version: u64,
     /// The times at which the host's clock stepped back. How much time really passed at each step is unknown.
     pub(super) clock_steps: Vec<Millis>,
     /// The previous term in the same source, if resource versions show that it really ran before this term.
@@ -42,19 +42,19 @@ pub(super) struct Term {
     /// How far the host's clock has stepped back in total.
     stepped_back: Millis,
     /// The time of the previous line, if it was behind the clock.
-    behind: Option<Millis>,
+    early_line_time: Option<Millis>,
 }
 
 impl Term {
     /// Advances the term's clock to the time of a line that the controllers logged. A step of the host's clock is assumed only after two
     /// consecutive lines are behind, because a single line may just have a wrong time.
     fn advance(&mut self, logged: Millis) -> Millis {
-        let first_behind = self.behind.take();
+        let previous_early_time = self.early_line_time.take();
         if self.is_behind(logged) {
-            if let Some(first) = first_behind {
+            if let Some(first) = previous_early_time {
                 self.stepped_back += self.clock - first;
             } else {
-                self.behind = Some(logged + self.stepped_back);
+                self.early_line_time = Some(logged + self.stepped_back);
                 self.clock_steps.push(self.clock);
             }
         }
@@ -73,10 +73,10 @@ struct Source {
     /// The index of the source's latest term.
     term: Option<usize>,
     /// When another process appeared, if the controllers have logged nothing since. Later lines may come from that other process.
-    boundary: Option<Millis>,
+    other_process_start: Option<Millis>,
     last_line: Millis,
     /// The highest resource version of the slice writes that this source logged, or 0.
-    written: u64,
+    written_version: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -87,15 +87,16 @@ pub(super) struct Terms {
 
 impl Terms {
     pub(super) fn observe(&mut self, line: &LogLine<'_>) -> TermTime {
-        let new_source = Source { term: None, boundary: Some(line.at), last_line: line.at, written: 0 };
+        let new_source =
+            Source { term: None, other_process_start: Some(line.at), last_line: line.at, written_version: 0 };
         let source = self.sources.entry(line.source).or_insert(new_source);
         source.last_line = line.at;
-        if BOUNDARIES.contains(&line.message) {
-            source.boundary = Some(line.at);
+        if STARTUP_MESSAGES.contains(&line.message) {
+            source.other_process_start = Some(line.at);
         }
         let controller = line.field("controller");
-        if !CONTROLLERS.into_iter().any(|one| controller == Some(one.name())) {
-            let index = source.term.filter(|_| source.boundary.is_none());
+        if !CONTROLLERS.into_iter().any(|candidate| controller == Some(candidate.name())) {
+            let index = source.term.filter(|_| source.other_process_start.is_none());
             let Some(term) = index.map(|index| &mut self.terms[index]) else {
                 return TermTime { term: None, at: line.at };
             };
@@ -107,30 +108,44 @@ impl Terms {
         }
 
         let is_start = line.message == STARTED;
-        let found = line.field("newest").filter(|_| is_start).and_then(|newest| newest.parse::<u64>().ok());
+        let version_at_start = line
+            .field("newest")
+            .filter(|_| is_start)
+            .and_then(|newest_version| newest_version.parse::<u64>().ok());
         let versions = line.field("versions").filter(|_| line.message == WROTE_SLICES);
-        let written = versions.map_or(0, |versions| parse_versions(versions).1);
-        let boundary = source.boundary.take();
+        let written_version = versions.map_or(0, |versions| parse_versions(versions).1);
+        let other_process_start = source.other_process_start.take();
         let continued = source.term.filter(|index| {
             let term = &self.terms[*index];
             // A controller that logged its start would log a restart too, so a startup message without such a line came from another
             // process.
-            let is_restart = is_start || (boundary.is_some() && term.found.is_none());
+            let is_restart = is_start || (other_process_start.is_some() && term.version_at_start.is_none());
             // `kubectl logs` prints the logs of several pods in any order. Unlike a clock, resource versions do not step back.
-            let is_earlier_log = term.is_behind(line.at) && (1..term.newest).contains(&written);
+            let is_earlier_log =
+                term.is_behind(line.at) && (1..term.newest_version).contains(&written_version);
             !is_restart && !is_earlier_log
         });
         let index = continued.unwrap_or_else(|| {
-            let start = boundary.filter(|_| !is_start).map_or(line.at, |boundary| boundary.min(line.at));
-            let found_its_writes = found.is_some_and(|found| (1..=found).contains(&source.written));
-            let predecessor = source.term.filter(|_| found_its_writes);
-            self.terms.push(Term { start, end: start, clock: start, found, predecessor, ..Term::default() });
+            let start = other_process_start
+                .filter(|_| !is_start)
+                .map_or(line.at, |other_process_start| other_process_start.min(line.at));
+            let saw_previous_writes = version_at_start
+                .is_some_and(|version_at_start| (1..=version_at_start).contains(&source.written_version));
+            let predecessor = source.term.filter(|_| saw_previous_writes);
+            self.terms.push(Term {
+                start,
+                end: start,
+                clock: start,
+                version_at_start,
+                predecessor,
+                ..Term::default()
+            });
             self.terms.len() - 1
         });
         source.term = Some(index);
-        source.written = source.written.max(written);
+        source.written_version = source.written_version.max(written_version);
         let term = &mut self.terms[index];
-        term.newest = term.newest.max(found.unwrap_or(written));
+        term.newest_version = term.newest_version.max(version_at_start.unwrap_or(written_version));
         TermTime { term: Some(index), at: term.advance(line.at) }
     }
 

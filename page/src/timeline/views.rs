@@ -6,7 +6,7 @@ use super::model::{Millis, Row, Span, Timeline};
 use super::spans::best_of;
 
 /// The ordinary rows are merged into at most this many groups, which is enough to show the progress of a rollout.
-const GROUPS: usize = 6;
+const MAX_GROUPS: usize = 6;
 
 impl Timeline {
     /// Returns the part of the timeline between two times. An outage that overlaps this part keeps its own start and end.
@@ -38,8 +38,8 @@ impl Timeline {
         }
         let (mut unusual, ordinary): (Vec<Row>, Vec<Row>) =
             std::mem::take(&mut self.rows).into_iter().partition(|row| row.unusual);
-        let for_unusual = limit - (limit / 4).max(1).min(ordinary.len());
-        if unusual.len() > for_unusual {
+        let max_unusual_rows = limit - (limit / 4).max(1).min(ordinary.len());
+        if unusual.len() > max_unusual_rows {
             // A rare reason must not disappear among many pods with a common reason.
             let mut reasons = BTreeSet::new();
             let (first, others): (Vec<Row>, Vec<Row>) = unusual
@@ -47,10 +47,10 @@ impl Timeline {
                 .partition(|row| row.reason.is_some() && reasons.insert(row.reason.clone()));
             unusual = first.into_iter().chain(others).collect();
             unusual.sort_by_key(|row| row.reason.is_none());
-            let rest = unusual.split_off(for_unusual - 1);
+            let rest = unusual.split_off(max_unusual_rows - 1);
             unusual.push(group(&rest));
         }
-        let groups = (limit - unusual.len()).clamp(1, GROUPS);
+        let groups = (limit - unusual.len()).clamp(1, MAX_GROUPS);
         self.rows = unusual;
         self.rows.extend(ordinary.chunks(ordinary.len().div_ceil(groups).max(1)).map(group));
         self.rows.sort_by_key(|row| row.spans.first().map(|span| span.start));

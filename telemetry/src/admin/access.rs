@@ -148,7 +148,7 @@ impl Access {
         };
         let status = match reviewed {
             Ok(reviewed) => reviewed.status.unwrap_or_default(),
-            Err(error) if is_not_served(&error) => {
+            Err(error) if is_api_missing(&error) => {
                 return Err(forbidden(": the API server has no SubjectAccessReview API".to_owned()));
             }
             Err(error) => return Err(Denied::Unknown(in_a_line(&with_causes(&error)))),
@@ -168,7 +168,7 @@ impl Access {
         let reviews: Api<TokenReview> = Api::all(self.client.clone());
         let status = match reviews.create(&PostParams::default(), &review).await {
             Ok(reviewed) => reviewed.status.unwrap_or_default(),
-            Err(error) if is_not_served(&error) => {
+            Err(error) if is_api_missing(&error) => {
                 let why = "the API server has no TokenReview API";
                 return Err(Denied::Unauthorized(why.to_owned()));
             }
@@ -194,7 +194,7 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim()).filter(|token| !token.is_empty())
 }
 
-fn is_not_served(error: &kube::Error) -> bool {
+fn is_api_missing(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if matches!(status.code, 404 | 405))
 }
 

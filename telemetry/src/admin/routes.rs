@@ -48,7 +48,7 @@ pub(super) fn router(mut shown: Shown) -> Router {
         .route("/metrics", get(metrics))
         .route("/debug/flags/v", put(verbosity))
         .route("/debug/levels", get(levels))
-        .route("/debug/levels/{controller}", put(own_level).delete(remove_own_level))
+        .route("/debug/levels/{controller}", put(put_controller_level).delete(delete_controller_level))
         .layer(middleware::from_fn_with_state(Arc::clone(&shown.access), guard))
         .with_state(shown);
     let Some(page) = page else { return guarded };
@@ -124,26 +124,26 @@ async fn levels(State(shown): State<Shown>) -> Json<Value> {
 }
 
 /// Sets the log level of one controller.
-async fn own_level(
+async fn put_controller_level(
     State(shown): State<Shown>,
     Path(name): Path<String>,
     body: String,
 ) -> Result<String, ErrorResponse> {
     let level = level(&body)?;
-    set_own(&shown, &name, Some(level))?;
+    set_controller_level(&shown, &name, Some(level))?;
     Ok(format!("{name} logs at {level}\n"))
 }
 
 /// Removes a controller's own log level, so that it uses the global level again.
-async fn remove_own_level(
+async fn delete_controller_level(
     State(shown): State<Shown>,
     Path(name): Path<String>,
 ) -> Result<String, ErrorResponse> {
-    set_own(&shown, &name, None)?;
+    set_controller_level(&shown, &name, None)?;
     Ok(format!("{name} logs at the global level\n"))
 }
 
-fn set_own(shown: &Shown, name: &str, level: Option<u8>) -> Result<(), ErrorResponse> {
+fn set_controller_level(shown: &Shown, name: &str, level: Option<u8>) -> Result<(), ErrorResponse> {
     let controller = find(service_controllers_runtime::controller::ControllerId::all(), name)
         .map_err(|error| (StatusCode::NOT_FOUND, format!("{error}\n")))?;
     shown.verbosity.set_level(controller, level).map_err(failed)?;

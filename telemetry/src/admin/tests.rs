@@ -29,7 +29,7 @@ async fn get(address: SocketAddr, path: &str) -> String {
 /// Binds a port on which the comma-separated paths in `open` are open. All other paths are denied, because the API server has no review
 /// APIs.
 async fn bound(ip: &str, open: &str) -> (Bound, Shown) {
-    let nothing = service_fn(|_: Request<Body>| async {
+    let not_found_server = service_fn(|_: Request<Body>| async {
         let body = Bytes::from_static(br#"{"kind":"Status","code":404,"reason":"NotFound"}"#);
         Ok::<_, std::convert::Infallible>(Response::builder().status(404).body(Body::from(body)).unwrap())
     });
@@ -38,7 +38,7 @@ async fn bound(ip: &str, open: &str) -> (Bound, Shown) {
         readiness: Readiness::default(),
         metrics: Arc::new(RwLock::new(Registry::default())),
         verbosity: Verbosity::default(),
-        access: Arc::new(Access::new(kube::Client::new(nothing, "default"), open)),
+        access: Arc::new(Access::new(kube::Client::new(not_found_server, "default"), open)),
         page: None,
     };
     let tls = Certificate::made(&[]).unwrap().server_config().unwrap();
@@ -102,8 +102,8 @@ async fn the_verbosity_is_changed_by_a_put() {
     let rejection = send(address, &put("4")).await;
     assert!(rejection.starts_with("HTTP/1.1 500") && verbosity.set(4).is_err(), "{rejection}");
     assert!(send(address, "GET /debug/flags/v HTTP/1.0\r\n\r\n").await.contains("405"));
-    let own = put("4").replace("/flags/v", "/levels/endpoint-controller");
-    let rejection = send(address, &own).await;
+    let unknown_controller = put("4").replace("/flags/v", "/levels/endpoint-controller");
+    let rejection = send(address, &unknown_controller).await;
     assert!(
         rejection.starts_with("HTTP/1.1 404")
             && rejection.contains("expected one of endpointslice-controller"),
@@ -117,11 +117,11 @@ async fn the_verbosity_is_changed_by_a_put() {
 async fn an_unspecified_address_binds_both_ip_families() {
     for ip in ["0.0.0.0", "::"] {
         let (bound, shown) = bound(ip, "/livez").await;
-        let (port, both) = (bound.address().port(), bound.address().is_ipv6());
+        let (port, is_dual_stack) = (bound.address().port(), bound.address().is_ipv6());
         let serving = tokio::spawn(bound.serve(shown, CancellationToken::new()));
         assert!(get((Ipv4Addr::LOCALHOST, port).into(), "/livez").await.ends_with("ok"));
         // A machine without IPv6 has no such address.
-        if both && std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
+        if is_dual_stack && std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
             assert!(get((Ipv6Addr::LOCALHOST, port).into(), "/livez").await.ends_with("ok"));
         }
         serving.abort();

@@ -39,8 +39,9 @@ impl Line {
     pub fn object(&self) -> Option<String> {
         let namespaced = self.field("namespace").zip(self.field("service"));
         let named = namespaced.map(|(namespace, name)| format!("{namespace}/{name}"));
-        let cluster_wide = ["servicecidr", "servicepool", "pool", "nodeportrange"];
-        named.or_else(|| cluster_wide.iter().find_map(|kind| self.field(kind)).map(ToOwned::to_owned))
+        let cluster_scoped_fields = ["servicecidr", "servicepool", "pool", "nodeportrange"];
+        named
+            .or_else(|| cluster_scoped_fields.iter().find_map(|kind| self.field(kind)).map(ToOwned::to_owned))
     }
 
     /// Whether the line records that its Service got or released this cluster IP or load balancer address.

@@ -12,7 +12,7 @@ use crate::logfmt::unquoted;
 const MAX_TIMESTAMP_LENGTH: usize = 35;
 
 /// The fields of the text format whose values may lack quotes. Such a value ends where the next field begins.
-const FIELDS: &[&str] = &[
+const UNQUOTED_FIELDS: &[&str] = &[
     "address",
     "affected",
     "again",
@@ -117,7 +117,7 @@ impl<'a> Header<'a> {
     /// Parses the rest of the line.
     pub(super) fn into_line(self) -> Option<Line> {
         let Self { time, level, is_logfmt, body } = self;
-        if is_logfmt { of_logfmt(time, level, body) } else { Some(of_text(time, level, body)) }
+        if is_logfmt { parse_logfmt(time, level, body) } else { Some(parse_text(time, level, body)) }
     }
 }
 
@@ -131,7 +131,7 @@ pub(super) fn leading_time(text: &str) -> Option<(Timestamp, &str)> {
     Some((time.parse().ok()?, rest))
 }
 
-fn of_logfmt(time: Timestamp, level: Level, body: &str) -> Option<Line> {
+fn parse_logfmt(time: Timestamp, level: Level, body: &str) -> Option<Line> {
     let (message, mut rest) = unquoted(body)?;
     let mut line = Line { time, level, message, fields: Vec::new() };
     while let Some(next) = rest.strip_prefix(' ') {
@@ -143,7 +143,7 @@ fn of_logfmt(time: Timestamp, level: Level, body: &str) -> Option<Line> {
     rest.is_empty().then_some(line)
 }
 
-fn of_text(time: Timestamp, level: Level, body: &str) -> Line {
+fn parse_text(time: Timestamp, level: Level, body: &str) -> Line {
     let (spans, rest) = spans(body);
     let (message, mut rest) = rest.split_at(next_field(rest).unwrap_or(rest.len()));
     let mut line = Line { time, level, message: message.to_owned(), fields: Vec::new() };
@@ -151,10 +151,10 @@ fn of_text(time: Timestamp, level: Level, body: &str) -> Line {
         line.add(name, value);
         rest = after;
     }
-    for mut of_span in spans {
-        while let Some((name, value, after)) = field(of_span) {
+    for mut span_fields in spans {
+        while let Some((name, value, after)) = field(span_fields) {
             line.add(name, value);
-            of_span = after;
+            span_fields = after;
         }
     }
     line
@@ -167,8 +167,8 @@ fn spans(text: &str) -> (Vec<&str>, &str) {
         && is_name(name)
         && let Some(end) = inside.find("}:")
     {
-        let begins = rest.len() - inside.len();
-        spans.push(&rest[begins..begins + end]);
+        let fields_start = rest.len() - inside.len();
+        spans.push(&rest[fields_start..fields_start + end]);
         rest = inside[end + 2..].trim_start();
     }
     (spans, rest)
@@ -189,7 +189,9 @@ fn field(text: &str) -> Option<(&str, String, &str)> {
 fn next_field(text: &str) -> Option<usize> {
     text.match_indices(' ').map(|(at, _)| at).find(|at| {
         let name = text[at + 1..].split(' ').next().and_then(|word| word.split_once('='));
-        name.is_some_and(|(name, value)| FIELDS.contains(&name) || (is_name(name) && value.starts_with('"')))
+        name.is_some_and(|(name, value)| {
+            UNQUOTED_FIELDS.contains(&name) || (is_name(name) && value.starts_with('"'))
+        })
     })
 }
 
@@ -243,7 +245,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn colours_and_spans_do_not_matter() {
+    fn colours_are_stripped_and_span_fields_are_added_to_the_line() {
         let text = "\u{1b}[2m2026-11-30T13:59:57Z\u{1b}[0m \u{1b}[34mDEBUG\u{1b}[0m \u{1b}[1mreconcile\u{1b}[0m{controller=\"c\" namespace=demo name=hello}: sent \u{1b}[3mverb\u{1b}[0m\u{1b}[2m=\u{1b}[0m\"create\"";
         let line = parse(text).unwrap();
         assert_eq!((line.level, line.message.as_str()), (Level::DEBUG, "sent"));

@@ -30,7 +30,7 @@ struct Fragment {
 
 impl Fragment {
     /// Reads the CRI's format: `TIME STREAM TAG CONTENT`, where the tag is `P` for a partial line and `F` for the final part of a line.
-    fn of_cri(line: &[u8]) -> Option<Self> {
+    fn parse_cri(line: &[u8]) -> Option<Self> {
         let mut words = line.splitn(4, |byte| *byte == b' ');
         let time = str::from_utf8(words.next()?).ok()?;
         let stream = match words.next()? {
@@ -53,7 +53,7 @@ impl Fragment {
     }
 
     /// Reads Docker's `json-file` format, in which only the last fragment ends with a newline.
-    fn of_docker(line: &[u8]) -> Option<Self> {
+    fn parse_docker(line: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         struct Docker {
             log: String,
@@ -69,7 +69,7 @@ impl Fragment {
     }
 
     /// Reads a line that opens an object or continues `open_object`, which ends at a brace with the same indentation.
-    fn of_indented_json(line: &[u8], open_object: Option<&[u8]>) -> Option<Self> {
+    fn parse_indented_json(line: &[u8], open_object: Option<&[u8]>) -> Option<Self> {
         let indentation = |text: &[u8]| text.len() - text.trim_ascii_start().len();
         let is_last = match open_object {
             Some(object) => line.get(indentation(object)) == Some(&b'}'),
@@ -98,11 +98,14 @@ impl Joiner {
         if !matches!(line[..], [b' ' | b'\t', ..] | [b'}']) {
             records.extend(self.incomplete.remove(&Stream::IndentedJson));
         }
-        let fragment =
-            Fragment::of_indented_json(&line, self.incomplete.get(&Stream::IndentedJson).map(Vec::as_slice))
-                .or_else(|| Fragment::of_cri(&line))
-                .or_else(|| Fragment::of_docker(&line));
-        let Some(fragment) = fragment.filter(|own| !own.is_last || self.incomplete.contains_key(&own.stream))
+        let fragment = Fragment::parse_indented_json(
+            &line,
+            self.incomplete.get(&Stream::IndentedJson).map(Vec::as_slice),
+        )
+        .or_else(|| Fragment::parse_cri(&line))
+        .or_else(|| Fragment::parse_docker(&line));
+        let Some(fragment) =
+            fragment.filter(|part| !part.is_last || self.incomplete.contains_key(&part.stream))
         else {
             records.push(line);
             return records;

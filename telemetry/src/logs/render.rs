@@ -36,7 +36,7 @@ pub fn render(line: &Line, form: Form) -> String {
 /// Formats an unrecognized record, including the trailing newline. The whole record is kept, and JSON or logfmt output remains valid.
 #[must_use]
 pub fn unreadable(bytes: &[u8], form: Form) -> Vec<u8> {
-    let said = String::from_utf8_lossy(bytes);
+    let record_text = String::from_utf8_lossy(bytes);
     match form {
         Form::Text { .. } => {
             let mut out = Vec::new();
@@ -48,11 +48,13 @@ pub fn unreadable(bytes: &[u8], form: Form) -> Vec<u8> {
             out.push(b'\n');
             out
         }
-        Form::Json => format!("{}\n", Value::from_iter([("unreadable", said.into_owned())])).into_bytes(),
+        Form::Json => {
+            format!("{}\n", Value::from_iter([("unreadable", record_text.into_owned())])).into_bytes()
+        }
         Form::Logfmt => {
             let mut out = String::from("unreadable=");
             // Writing to a string does not fail.
-            let _ = logfmt::quoted(&mut out, &said);
+            let _ = logfmt::quoted(&mut out, &record_text);
             (out + "\n").into_bytes()
         }
     }
@@ -110,16 +112,16 @@ fn text(line: &Line, colours: bool) -> String {
     }
     out.push_str(&printable(&message));
     out.push('\n');
-    let behind = behind(line);
-    if !behind.is_empty() {
-        let _ = writeln!(out, "{:26}{}", "", paint(&printable(&behind), "2"));
+    let details_line = details_line(line);
+    if !details_line.is_empty() {
+        let _ = writeln!(out, "{:26}{}", "", paint(&printable(&details_line), "2"));
     }
     out
 }
 
 /// Formats the second line. The result is empty if the log line has none of the fields that the second line shows.
-fn behind(line: &Line) -> String {
-    let of = |name: &str, word: &str| line.field(name).map(|value| format!("{word}{value}"));
+fn details_line(line: &Line) -> String {
+    let labeled = |name: &str, label: &str| line.field(name).map(|value| format!("{label}{value}"));
     let objects = line.field("slices").or_else(|| line.field("objects"));
     let objects = objects.map(|objects| match line.field("versions") {
         Some(versions) => format!("{objects} ({versions})"),
@@ -127,13 +129,13 @@ fn behind(line: &Line) -> String {
     });
     let times =
         [("gathering", "gathered "), ("queued", "queued "), ("planning", "planned "), ("writing", "wrote ")];
-    let times: Vec<String> = times.into_iter().filter_map(|(name, word)| of(name, word)).collect();
+    let times: Vec<String> = times.into_iter().filter_map(|(name, label)| labeled(name, label)).collect();
     let parts = [
-        of("trigger", "because: "),
-        of("controller", ""),
-        objects.or_else(|| of("versions", "versions ")),
+        labeled("trigger", "because: "),
+        labeled("controller", ""),
+        objects.or_else(|| labeled("versions", "versions ")),
         (!times.is_empty()).then(|| times.join(", ")),
-        of("id", "id "),
+        labeled("id", "id "),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }

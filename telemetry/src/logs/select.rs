@@ -155,16 +155,16 @@ fn request_target(line: &Line) -> Option<&str> {
 }
 
 /// The cluster-scoped objects, addresses and ports of a line.
-fn cluster_wide(line: &Line) -> impl Iterator<Item = &str> {
+fn cluster_scoped_names(line: &Line) -> impl Iterator<Item = &str> {
     // This field lists objects with their kinds: `ipaddresses/10.96.0.5, nodeports/30005`.
     let objects = line.field("objects").into_iter().flat_map(|objects| objects.split([',', ' ']));
-    let of_kinds =
+    let kinds_and_names =
         objects.filter_map(|object| object.split_once('/')).filter(|(kind, _)| *kind != "services");
     let target = request_target(line).filter(|_| line.field("namespace").is_none());
     CLUSTER_KINDS
         .into_iter()
         .filter_map(|kind| line.field(kind.field?))
-        .chain(of_kinds.map(|(_, name)| name))
+        .chain(kinds_and_names.map(|(_, name)| name))
         .chain(target)
         .chain(line.field("address"))
         .chain(nodes(line))
@@ -186,16 +186,16 @@ fn endpoints(line: &Line) -> impl Iterator<Item = &str> {
 
 /// The Nodes that a line names in its endpoints, in its trigger and in its field `node`.
 fn nodes(line: &Line) -> impl Iterator<Item = &str> {
-    let of_endpoints = endpoints(line).filter_map(|endpoint| {
+    let endpoint_nodes = endpoints(line).filter_map(|endpoint| {
         let after_reason = endpoint.rsplit(')').next()?;
         Some(after_reason.split_once(" on ")?.1)
     });
     let trigger = line.field("trigger").and_then(|trigger| trigger.strip_prefix("node "));
-    of_endpoints.chain(trigger).chain(line.field("node")).filter_map(|text| text.split([' ', ',']).next())
+    endpoint_nodes.chain(trigger).chain(line.field("node")).filter_map(|text| text.split([' ', ',']).next())
 }
 
 /// The namespaced objects of a line: its Service, its trigger, the written slices and the changed pods.
-fn namespaced(line: &Line) -> impl Iterator<Item = &str> {
+fn namespaced_names(line: &Line) -> impl Iterator<Item = &str> {
     let written = line.field("slices").into_iter().flat_map(|slices| slices.split([',', ' ']));
     let trigger = line.field("trigger").and_then(|trigger| trigger.split(' ').nth(1));
     let pods = endpoints(line).filter_map(|endpoint| endpoint.split(' ').next());
@@ -264,10 +264,12 @@ impl ObjectNames {
     #[must_use]
     pub fn are_in(&self, line: &Line) -> bool {
         self.0.iter().any(|(scope, names)| match scope {
-            Scope::AllObjects => cluster_wide(line).chain(namespaced(line)).any(|name| names.contains(name)),
+            Scope::AllObjects => {
+                cluster_scoped_names(line).chain(namespaced_names(line)).any(|name| names.contains(name))
+            }
             Scope::Namespace(namespace) => {
                 line.field("namespace") == Some(namespace.as_str())
-                    && namespaced(line).any(|name| names.contains(name))
+                    && namespaced_names(line).any(|name| names.contains(name))
             }
             Scope::Nodes => nodes(line).any(|name| names.contains(name)),
             // A port that Services share by protocol has one NodePort object for each protocol, named like `30080-udp`.
@@ -307,15 +309,15 @@ impl Selection {
     /// Whether a line meets all conditions.
     #[must_use]
     pub fn takes(&self, line: &Line) -> bool {
-        let is = |wanted: &Option<String>, field| {
+        let field_matches = |wanted: &Option<String>, field| {
             wanted.as_deref().is_none_or(|wanted| line.field(field) == Some(wanted))
         };
         self.since.is_none_or(|since| line.time >= since)
             // A more severe level compares as less.
             && self.level.is_none_or(|level| line.level <= level)
             && self.controller.as_deref().is_none_or(|wanted| line.field("controller").map(short_name) == Some(short_name(wanted)))
-            && is(&self.id, "id")
-            && is(&self.namespace, "namespace")
+            && field_matches(&self.id, "id")
+            && field_matches(&self.namespace, "namespace")
             && self.objects.as_ref().is_none_or(|objects| objects.are_in(line))
     }
 }
@@ -334,7 +336,7 @@ mod tests {
         .unwrap()
     }
 
-    fn about(object: &str) -> Selection {
+    fn selection_for(object: &str) -> Selection {
         let object: ObjectName = object.parse().unwrap();
         Selection { objects: Some([object].into_iter().collect()), ..Selection::default() }
     }
@@ -357,13 +359,13 @@ mod tests {
     #[case("loadbalancerpool/lan", r#"pool="lan""#, true)]
     #[case("ipaddresspool/lan", r#"pool="lan""#, true)]
     #[case("lease/manager", r#"lease="manager""#, true)]
-    fn selecting_by_a_cluster_scoped_kind(
+    fn a_cluster_scoped_object_is_selected_by_its_kind_and_name(
         #[case] object: &str,
         #[case] fields: &str,
         #[case] expected: bool,
     ) {
         let line = parse(&format!("2026-11-30T13:59:57Z  INFO wrote {fields}")).unwrap();
-        assert_eq!(about(object).takes(&line), expected);
+        assert_eq!(selection_for(object).takes(&line), expected);
     }
 
     #[test]
@@ -390,7 +392,7 @@ mod tests {
     #[case("web-4", true)]
     #[case("demo/web-5", true)]
     fn an_object_is_found_in_every_field_that_names_it(#[case] object: &str, #[case] expected: bool) {
-        let selection = about(object);
+        let selection = selection_for(object);
         assert_eq!(selection.takes(&line()), expected);
     }
 
@@ -411,32 +413,32 @@ mod tests {
     #[case("demo.hello", false)]
     #[case("hello.svc", false)]
     fn a_service_is_found_by_its_dns_name(#[case] object: &str, #[case] expected: bool) {
-        assert_eq!(about(object).takes(&line()), expected);
+        assert_eq!(selection_for(object).takes(&line()), expected);
     }
 
     #[test]
     fn a_node_with_dots_in_its_name_is_found() {
         let line = parse(r#"2026-11-30T13:59:57Z  INFO wrote joined="a on ip-1.ec2.internal""#).unwrap();
-        assert!(about("ip-1.ec2.internal").takes(&line));
+        assert!(selection_for("ip-1.ec2.internal").takes(&line));
     }
 
     #[test]
     fn cluster_scoped_objects_and_request_targets_are_found() {
-        let wants = about;
+        let select = selection_for;
         let cidr = parse("2026-11-30T13:59:57Z  INFO wrote service CIDR servicecidr=\"extra\"").unwrap();
-        assert!(wants("extra").takes(&cidr) && !wants("demo/extra").takes(&cidr));
-        let given = "2026-11-30T13:59:57Z  INFO wrote addresses and ports namespace=\"demo\" service=\"web\" objects=\"ipaddresses/10.96.0.5, nodeports/30005, services/web\"";
-        let given = parse(given).unwrap();
+        assert!(select("extra").takes(&cidr) && !select("demo/extra").takes(&cidr));
+        let allocation = "2026-11-30T13:59:57Z  INFO wrote addresses and ports namespace=\"demo\" service=\"web\" objects=\"ipaddresses/10.96.0.5, nodeports/30005, services/web\"";
+        let allocation = parse(allocation).unwrap();
         for (object, expected) in
             [("demo/web", true), ("10.96.0.5", true), ("30005", true), ("30", false), ("web", true)]
         {
-            assert_eq!(wants(object).takes(&given), expected, "{object}");
+            assert_eq!(select(object).takes(&allocation), expected, "{object}");
         }
         let endpoint = "2026-11-30T13:59:57Z DEBUG endpoint removed namespace=\"demo\" service=\"web\" pod=\"web-1\" address=\"10.244.0.7\"";
         let endpoint = parse(endpoint).unwrap();
-        assert!(wants("demo/web-1").takes(&endpoint) && wants("10.244.0.7").takes(&endpoint));
+        assert!(select("demo/web-1").takes(&endpoint) && select("10.244.0.7").takes(&endpoint));
         let request = "2026-11-30T13:59:57Z  WARN refused namespace=\"demo\" service=\"hello\" object=\"endpointslices/x-1\"";
-        assert!(wants("demo/x-1").takes(&parse(request).unwrap()));
+        assert!(select("demo/x-1").takes(&parse(request).unwrap()));
     }
 
     #[rstest]
@@ -451,7 +453,7 @@ mod tests {
         #[case] address: &str,
         #[case] expected: bool,
     ) {
-        assert_eq!(about(address).takes(&Line { message: message.to_owned(), ..line() }), expected);
+        assert_eq!(selection_for(address).takes(&Line { message: message.to_owned(), ..line() }), expected);
     }
 
     #[rstest]
@@ -483,7 +485,7 @@ mod tests {
     #[case("192.0.2.7:53", true)]
     fn nodes_and_the_addresses_of_endpoints_are_found(#[case] object: &str, #[case] expected: bool) {
         let line = r#"2026-11-30T13:59:57Z  INFO wrote slices namespace="demo" trigger="node node-c deleted" joined="web-1 at 10.0.0.12 on node-a, 192.0.2.7 on 192.0.2.9" left="web-2 (failed: low on disk space) at fd00::15 on node-b and 4 more""#;
-        assert_eq!(about(object).takes(&parse(line).unwrap()), expected);
+        assert_eq!(selection_for(object).takes(&parse(line).unwrap()), expected);
     }
 
     #[test]

@@ -90,12 +90,17 @@ impl TracingConfig {
 
 /// Converts `HOST:PORT` to a URL. Like upstream, this also accepts a `dns:` prefix.
 pub(super) fn url(endpoint: &str) -> Result<String, TracingConfigError> {
-    let bad = || TracingConfigError::Endpoint(endpoint.to_owned());
+    let invalid_endpoint = || TracingConfigError::Endpoint(endpoint.to_owned());
     let rest =
         ["dns:///", "dns://", "dns:", "http://"].iter().find_map(|scheme| endpoint.strip_prefix(scheme));
-    let uri: http::Uri = format!("http://{}", rest.unwrap_or(endpoint)).parse().map_err(|_| bad())?;
-    let whole = uri.port_u16().is_some_and(|port| port > 0) && ["", "/"].contains(&uri.path());
-    if whole && uri.host().is_some_and(|host| !host.is_empty()) { Ok(uri.to_string()) } else { Err(bad()) }
+    let uri: http::Uri =
+        format!("http://{}", rest.unwrap_or(endpoint)).parse().map_err(|_| invalid_endpoint())?;
+    let has_port_and_no_path = uri.port_u16().is_some_and(|port| port > 0) && ["", "/"].contains(&uri.path());
+    if has_port_and_no_path && uri.host().is_some_and(|host| !host.is_empty()) {
+        Ok(uri.to_string())
+    } else {
+        Err(invalid_endpoint())
+    }
 }
 
 #[cfg(test)]
@@ -127,7 +132,10 @@ mod tests {
     #[case("samplingRatePerMillion: -1", Err("samplingRatePerMillion: -1 is not"))]
     #[case("samplingRatePerMillion: 1000001", Err("samplingRatePerMillion: 1000001 is not"))]
     #[case("samplingRate: 5", Err("samplingRate"))]
-    fn the_file_is_checked(#[case] rest: &str, #[case] expected: Result<&str, &str>) {
+    fn parse_validates_the_endpoint_and_the_sampling_rate(
+        #[case] rest: &str,
+        #[case] expected: Result<&str, &str>,
+    ) {
         match (parse(rest), expected) {
             (Ok(config), Ok(endpoint)) => assert_eq!(config.endpoint, endpoint),
             (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),

@@ -50,14 +50,19 @@ impl Listener for Reconciles {
 /// The spans of a reconcile that ended at `now`. The first span is the root.
 fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) -> Vec<SpanData> {
     let Times { gathering, queued, planning, writing } = reconcile.times;
-    let of = Trace { id: reconcile.id, scope };
+    let reconcile_trace = Trace { id: reconcile.id, scope };
     // The reported times are offsets from the first event.
     let began = now - reconcile.times.total();
     let at = |offset: Duration| began + offset;
-    let mut whole =
-        of.span(0, "reconcile".into(), (began, now), SpanKind::Internal, reconcile_attributes(reconcile));
+    let mut root = reconcile_trace.span(
+        0,
+        "reconcile".into(),
+        (began, now),
+        SpanKind::Internal,
+        reconcile_attributes(reconcile),
+    );
     if reconcile.failed > 0 {
-        whole.status = Status::error(format!("{} writes failed", reconcile.failed));
+        root.status = Status::error(format!("{} writes failed", reconcile.failed));
     }
     let planning_began = gathering + queued;
     let parts = [
@@ -66,10 +71,10 @@ fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) 
         ("plan", planning_began, planning),
         ("write", planning_began + planning, writing),
     ];
-    let mut spans = vec![whole];
+    let mut spans = vec![root];
     for (name, offset, took) in parts.into_iter().filter(|(.., took)| !took.is_zero()) {
         let number = spans.len() as u64;
-        spans.push(of.span(
+        spans.push(reconcile_trace.span(
             number,
             name.into(),
             (at(offset), at(offset + took)),
@@ -82,7 +87,7 @@ fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) 
         // This span must have the ID that the request sent in its `traceparent` header.
         let (sent, number) = (planning_began + written.sent, WRITES + written.place);
         let times = (at(sent), at(sent + written.took));
-        spans.push(of.span(
+        spans.push(reconcile_trace.span(
             number,
             name.into(),
             times,
@@ -212,8 +217,12 @@ mod tests {
             ]
         );
         assert_eq!(spans[0].parent_span_id, SpanId::INVALID);
-        let of_write = SpanId::from(id.span(WRITES + 3));
-        assert_eq!(spans[5].span_context.span_id(), of_write, "the span ID in the request's traceparent");
+        let write_span_id = SpanId::from(id.span(WRITES + 3));
+        assert_eq!(
+            spans[5].span_context.span_id(),
+            write_span_id,
+            "the span ID in the request's traceparent"
+        );
         assert!(matches!(spans[0].status, Status::Error { .. }));
         for span in &spans[1..] {
             assert_eq!(span.parent_span_id, spans[0].span_context.span_id());

@@ -28,9 +28,9 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 
 const CONNECTIONS: usize = 8;
 const COLD_START_TIMEOUT: Duration = Duration::from_mins(2);
-/// Pods are replaced in `STEPS` steps of `STEP` pods each. The pods with higher numbers are never replaced.
-const STEPS: usize = 80;
-const STEP: usize = 25;
+/// Pods are replaced in `REPLACEMENT_STEPS` steps of `PODS_PER_STEP` pods each. The pods with higher numbers are never replaced.
+const REPLACEMENT_STEPS: usize = 80;
+const PODS_PER_STEP: usize = 25;
 /// The controllers count as idle after this long without using CPU.
 const IDLE_AFTER: Duration = Duration::from_millis(1500);
 
@@ -47,13 +47,13 @@ struct Running {
 #[derive(Clone, Copy)]
 enum WaitsFor {
     /// The pods only get their IP addresses, and the rollout does not wait.
-    Listed,
+    Nothing,
     /// The slices show this readiness.
     Ready(bool),
 }
 
 /// The number of pods in a rollout.
-const ROLL_OUT: usize = 350;
+const ROLLOUT_PODS: usize = 350;
 
 struct Bench<'a> {
     binary: &'a Path,
@@ -62,7 +62,7 @@ struct Bench<'a> {
     server: Server,
 }
 
-fn setting(name: &str, default: u64) -> u64 {
+fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
@@ -90,7 +90,7 @@ impl Running {
     }
 
     /// Waits until the controllers are idle, and returns their total CPU time.
-    async fn settle(&self) -> Outcome<Duration> {
+    async fn wait_until_idle(&self) -> Outcome<Duration> {
         let (mut last, mut since) = (self.cpu()?, Instant::now());
         loop {
             sleep(Duration::from_millis(50)).await;
@@ -132,7 +132,7 @@ impl Bench<'_> {
         Ok(text.parse()?)
     }
 
-    async fn fill(&self) -> Outcome<f64> {
+    async fn create_workload(&self) -> Outcome<f64> {
         for requests in self.workload.setup() {
             send_all(self.target(), requests, CONNECTIONS).await?;
         }
@@ -148,9 +148,9 @@ impl Bench<'_> {
         running: &Running,
         seen: &Arc<EndpointsSeen>,
     ) -> Outcome<(f64, Vec<Duration>, usize)> {
-        let rate = u32::try_from(setting("FLIPS_A_SECOND", 50))?;
-        let changes = usize::try_from(setting("FLIP_SECONDS", 60) * u64::from(rate))?;
-        let before = running.settle().await?;
+        let rate = u32::try_from(env_number("FLIPS_A_SECOND", 50))?;
+        let changes = usize::try_from(env_number("FLIP_SECONDS", 60) * u64::from(rate))?;
+        let before = running.wait_until_idle().await?;
         let (first, workload) = (Instant::now(), self.workload);
         let mut tasks = JoinSet::new();
         for offset in 0..CONNECTIONS {
@@ -161,8 +161,9 @@ impl Bench<'_> {
                     let due = first + Duration::from_secs(number as u64) / rate;
                     tokio::time::sleep_until(due.into()).await;
                     // Each pod first becomes unready, and later ready again.
-                    let half = workload.all_pods().min(changes / 2).max(1);
-                    let (pod, ready) = (number % half * 7919 % workload.all_pods(), number / half % 2 == 1);
+                    let changed_pods = workload.all_pods().min(changes / 2).max(1);
+                    let (pod, ready) =
+                        (number % changed_pods * 7919 % workload.all_pods(), number / changed_pods % 2 == 1);
                     let sent = Instant::now();
                     connection.send(&workload.status(pod, ready)).await?;
                     let seen = Arc::clone(&seen);
@@ -184,28 +185,28 @@ impl Bench<'_> {
         let lost = delays.iter().filter(|delay| delay.is_none()).count();
         let mut delays: Vec<Duration> = delays.into_iter().flatten().collect();
         delays.sort_unstable();
-        let cpu = running.settle().await?.saturating_sub(before);
+        let cpu = running.wait_until_idle().await?.saturating_sub(before);
         Ok((millis(cpu) / changes as f64, delays, lost))
     }
 
     /// For 15 s, sends pod status updates that affect no endpoint. Returns the CPU time per update.
-    async fn irrelevant(&self, running: &Running, per_second: u32) -> Outcome<f64> {
-        let before = running.settle().await?;
+    async fn send_irrelevant_updates(&self, running: &Running, per_second: u32) -> Outcome<f64> {
+        let before = running.wait_until_idle().await?;
         let (workload, updates) = (self.workload, usize::try_from(per_second)? * 15);
         let requests =
             (0..updates).map(|n| workload.irrelevant_status(n * 7919 % workload.all_pods(), n + 1)).collect();
         send_paced(self.target(), requests, CONNECTIONS, per_second).await?;
-        let cpu = running.settle().await?.saturating_sub(before);
+        let cpu = running.wait_until_idle().await?.saturating_sub(before);
         Ok(millis(cpu) / updates as f64)
     }
 
     /// Replaces 2,000 pods in 80 steps of 25, and returns the number of slice writes.
-    async fn replace(&self, running: &Running, seen: &EndpointsSeen) -> Outcome<usize> {
+    async fn replace_pods(&self, running: &Running, seen: &EndpointsSeen) -> Outcome<usize> {
         let workload = self.workload;
-        running.settle().await?;
+        running.wait_until_idle().await?;
         let before = seen.events();
-        for step in 0..STEPS {
-            let old: Vec<usize> = (step * STEP..(step + 1) * STEP).collect();
+        for step in 0..REPLACEMENT_STEPS {
+            let old: Vec<usize> = (step * PODS_PER_STEP..(step + 1) * PODS_PER_STEP).collect();
             let new: Vec<usize> = old.iter().map(|pod| pod + workload.all_pods()).collect();
             let mut requests: Vec<LoadRequest> = old.iter().map(|pod| workload.deletion(*pod)).collect();
             requests.extend(new.iter().map(|pod| workload.creation(*pod)));
@@ -214,7 +215,7 @@ impl Bench<'_> {
                 .await?;
             sleep(Duration::from_millis(500)).await;
         }
-        running.settle().await?;
+        running.wait_until_idle().await?;
         Ok(seen.events() - before)
     }
 
@@ -227,7 +228,7 @@ impl Bench<'_> {
             return Err(format!("only {} of {pods} endpoints were published", seen.ready()).into());
         }
         let elapsed = started.elapsed();
-        let cpu = cold.settle().await?;
+        let cpu = cold.wait_until_idle().await?;
         println!(
             "| cold start, CPU | {:.2} s ({:.2} s until all slices exist) |",
             cpu.as_secs_f64(),
@@ -242,7 +243,7 @@ impl Bench<'_> {
     async fn report_restart(&self) -> Outcome<Running> {
         let before = self.version().await?;
         let running = self.run("warm").await?;
-        let cpu = running.settle().await?;
+        let cpu = running.wait_until_idle().await?;
         println!(
             "| restart: writes; CPU; peak memory | {}; {:.2} s; {:.1} MiB |",
             self.version().await? - before,
@@ -255,29 +256,29 @@ impl Bench<'_> {
     /// Rolls out 350 pods behind a new Service over 8 s. Each gets an IP address and becomes ready a second later. Prints the number of
     /// slice writes, and how long "ready" and then "not ready" took to reach a slice.
     async fn report_roll_out(&self, running: &Running, seen: &Arc<EndpointsSeen>) -> Outcome<()> {
-        running.settle().await?;
+        running.wait_until_idle().await?;
         send_all(self.target(), vec![workload::roll_out_service()], 1).await?;
-        let pods: Vec<usize> = (0..ROLL_OUT).map(workload::roll_out_pod).collect();
+        let pods: Vec<usize> = (0..ROLLOUT_PODS).map(workload::roll_out_pod).collect();
         send_all(
             self.target(),
             pods.iter().map(|pod| workload::roll_out_creation(*pod)).collect(),
             CONNECTIONS,
         )
         .await?;
-        running.settle().await?;
+        running.wait_until_idle().await?;
         let before = seen.events();
-        let rate = u32::try_from(ROLL_OUT)? / 8;
+        let rate = u32::try_from(ROLLOUT_PODS)? / 8;
         let first = Instant::now();
         let (listed, ready) = tokio::try_join!(
-            self.publish_delays(&pods, seen, first, rate, WaitsFor::Listed),
+            self.publish_delays(&pods, seen, first, rate, WaitsFor::Nothing),
             self.publish_delays(&pods, seen, first + Duration::from_secs(1), rate, WaitsFor::Ready(true)),
         )?;
         drop(listed);
-        running.settle().await?;
-        println!("| {ROLL_OUT} pods over 8 s: slice writes | {} |", seen.events() - before);
-        let gone =
+        running.wait_until_idle().await?;
+        println!("| {ROLLOUT_PODS} pods over 8 s: slice writes | {} |", seen.events() - before);
+        let unready =
             self.publish_delays(&pods[..100], seen, Instant::now(), 10, WaitsFor::Ready(false)).await?;
-        for (word, delays) in [("ready", ready), ("not ready", gone)] {
+        for (word, delays) in [("ready", ready), ("not ready", unready)] {
             println!(
                 "| {word}, status patch to slice: p50 / p99 | {:.1} / {:.1} ms |",
                 millis(percentile(&delays, 0.5)),
@@ -320,15 +321,15 @@ impl Bench<'_> {
     }
 
     async fn report_load(&self, running: &Running, seen: &Arc<EndpointsSeen>) -> Outcome<()> {
-        let (idle, from) = (setting("IDLE_SECONDS", 30), running.cpu()?);
+        let (idle, from) = (env_number("IDLE_SECONDS", 30), running.cpu()?);
         sleep(Duration::from_secs(idle)).await;
         println!("| idle CPU in {idle} s | {:.2} s |", running.cpu()?.saturating_sub(from).as_secs_f64());
         for per_second in [50, 200, 1000] {
-            let cpu = self.irrelevant(running, per_second).await?;
+            let cpu = self.send_irrelevant_updates(running, per_second).await?;
             println!("| irrelevant status update at {per_second}/s, CPU | {cpu:.3} ms |");
         }
         let (per_change, delays, lost) = self.change_readiness(running, seen).await?;
-        println!("| readiness change at {}/s, CPU | {per_change:.3} ms |", setting("FLIPS_A_SECOND", 50));
+        println!("| readiness change at {}/s, CPU | {per_change:.3} ms |", env_number("FLIPS_A_SECOND", 50));
         println!(
             "| status patch to slice: p50 / p99 / max; lost | {:.1} / {:.1} / {:.1} ms; {lost} |",
             millis(percentile(&delays, 0.5)),
@@ -337,7 +338,7 @@ impl Bench<'_> {
         );
         self.report_roll_out(running, seen).await?;
         if self.workload.name == "huge" {
-            let writes = self.replace(running, seen).await?;
+            let writes = self.replace_pods(running, seen).await?;
             println!("| 2,000 pods replaced in 80 steps: slice writes | {writes} |");
         }
         running.report_memory()
@@ -349,10 +350,10 @@ async fn bench_workload(binary: &Path, controllers: &str, workload: Workload) ->
         service_cidrs: vec!["10.96.0.0/12".to_owned()],
         node_port_range: "30000-32767".to_owned(),
     };
-    let serving = std::env::var_os("SERVER_BINARY").map_or_else(|| binary.to_owned(), PathBuf::from);
-    let server = Launcher::Binary(serving).start(&options, &["--controllers", "none"]).await?;
+    let server_binary = std::env::var_os("SERVER_BINARY").map_or_else(|| binary.to_owned(), PathBuf::from);
+    let server = Launcher::Binary(server_binary).start(&options, &["--controllers", "none"]).await?;
     let bench = Bench { binary, controllers, workload, server };
-    let size = bench.fill().await?;
+    let size = bench.create_workload().await?;
     println!(
         "## {}: {} Services x {} pods in {} namespaces, a pod of {size:.1} KiB; {controllers}\n",
         workload.name, workload.services, workload.pods, workload.namespaces

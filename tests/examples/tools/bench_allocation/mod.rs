@@ -30,14 +30,14 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const NAMESPACE: &str = "default";
 const CONNECTIONS: usize = 16;
-const AUDITS: &str = "ip-address-audit-controller,node-port-audit-controller";
-const ALL: &str = "service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
+const AUDIT_CONTROLLERS: &str = "ip-address-audit-controller,node-port-audit-controller";
+const ALLOCATION_CONTROLLERS: &str = "service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
 
 /// The time at which each Service was first seen with a cluster IP.
-type Seen = HashMap<String, Instant>;
+type AllocationTimes = HashMap<String, Instant>;
 
 /// Watches Services until `count` of them have a cluster IP.
-async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outcome<Seen> {
+async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outcome<AllocationTimes> {
     let client = Client::new(target);
     let path = format!(
         "/api/v1/namespaces/{NAMESPACE}/services?watch=true&resourceVersion=0&allowWatchBookmarks=false"
@@ -45,7 +45,7 @@ async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outco
     let response = client.open(request("GET", &path, bytes::Bytes::new())?).await?;
     ready.send(()).await?;
     let mut body = response.into_body();
-    let (mut pending, mut seen): (Vec<u8>, Seen) = (Vec::new(), HashMap::new());
+    let (mut pending, mut seen): (Vec<u8>, AllocationTimes) = (Vec::new(), HashMap::new());
     while seen.len() < count {
         let Some(frame) = body.frame().await else { return Err("the watch ended".into()) };
         pending.extend_from_slice(frame?.data_ref().map_or(&[][..], bytes::Bytes::as_ref));
@@ -65,37 +65,37 @@ async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outco
 /// Sends requests at a fixed rate, or as fast as the server responds if `rate` is `None`. Returns the time at which each request was sent.
 async fn send(target: &Target, requests: Vec<LoadRequest>, rate: Option<u32>) -> Outcome<Vec<Instant>> {
     let begun = Instant::now();
-    let share = requests.len().div_ceil(CONNECTIONS);
+    let batch_size = requests.len().div_ceil(CONNECTIONS);
     let mut running = JoinSet::new();
-    for (c, own) in requests.chunks(share).enumerate() {
-        let (own, mut connection) = (own.to_vec(), LoadConnection::connect(target).await?);
+    for (connection_index, batch) in requests.chunks(batch_size).enumerate() {
+        let (batch, mut connection) = (batch.to_vec(), LoadConnection::connect(target).await?);
         running.spawn(async move {
             let mut sent = Vec::new();
-            for (i, request) in own.iter().enumerate() {
+            for (i, request) in batch.iter().enumerate() {
                 if let Some(rate) = rate {
-                    let turn = u32::try_from(i * CONNECTIONS + c).unwrap_or(u32::MAX);
-                    let due = begun + Duration::from_secs(1) * turn / rate;
+                    let request_index = u32::try_from(i * CONNECTIONS + connection_index).unwrap_or(u32::MAX);
+                    let due = begun + Duration::from_secs(1) * request_index / rate;
                     sleep(due.saturating_duration_since(Instant::now())).await;
                 }
                 sent.push(Instant::now());
                 connection.send(request).await?;
             }
-            Ok::<_, service_tests::measure::load::LoadError>((c, sent))
+            Ok::<_, service_tests::measure::load::LoadError>((connection_index, sent))
         });
     }
     let mut parts = Vec::new();
     while let Some(done) = running.join_next().await {
         parts.push(done??);
     }
-    parts.sort_by_key(|(c, _)| *c);
+    parts.sort_by_key(|(connection_index, _)| *connection_index);
     Ok(parts.into_iter().flat_map(|(_, sent)| sent).collect())
 }
 
 /// Creates Services, and measures the time until each has a cluster IP.
 async fn create(binary: &str, mode: &str, count: usize, rate: Option<u32>) -> Outcome<()> {
     let controllers = if mode.ends_with("reconcile") { "service-allocation-controller" } else { "none" };
-    let more = [&format!("--controllers={controllers}"), mode];
-    let lab = Lab::start_with(binary, &["10.96.0.0/12"], "30000-32767", &more).await?;
+    let flags = [&format!("--controllers={controllers}"), mode];
+    let lab = Lab::start_with(binary, &["10.96.0.0/12"], "30000-32767", &flags).await?;
     let pid = lab.server.process.id().unwrap_or_default();
     let target = lab.server.target.clone();
     let (ready, mut is_ready) = mpsc::channel(1);
@@ -152,7 +152,9 @@ async fn cpu_until_idle(pid: u32) -> Outcome<Duration> {
 }
 
 async fn measure_startup(binary: &str, lab: &Lab, services: usize) -> Outcome<()> {
-    for (what, controllers) in [("both audits", AUDITS), ("all controllers of the ledger", ALL)] {
+    for (what, controllers) in
+        [("both audits", AUDIT_CONTROLLERS), ("all controllers of the ledger", ALLOCATION_CONTROLLERS)]
+    {
         let dir = tempfile::tempdir()?;
         let process = start(binary, lab, dir.path(), controllers).await?;
         let pid = process.id().unwrap_or_default();
@@ -170,12 +172,12 @@ async fn measure_startup(binary: &str, lab: &Lab, services: usize) -> Outcome<()
     Ok(())
 }
 
-fn load() -> String {
+fn load_average() -> String {
     std::fs::read_to_string("/proc/loadavg").unwrap_or_default().trim().to_owned()
 }
 
 async fn measure(binary: &str) -> Outcome<()> {
-    println!("load average before: {}\n", load());
+    println!("load average before: {}\n", load_average());
     println!(
         "| allocation | created | Services/s until each has its address | p50, ms | p99, ms | CPU of the lab, ms each |"
     );
@@ -197,7 +199,7 @@ async fn measure(binary: &str) -> Outcome<()> {
         measure_startup(binary, &lab, services).await?;
     }
     lab.stop().await?;
-    println!("\nload average after: {}", load());
+    println!("\nload average after: {}", load_average());
     Ok(())
 }
 

@@ -20,7 +20,7 @@ use service_tests::servers::real_server::RealServer;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{CONNECTIONS, NAMESPACE, Outcome, cpu_until_idle, load, start};
+use super::{CONNECTIONS, NAMESPACE, Outcome, cpu_until_idle, load_average, start};
 
 const ROUNDS: usize = 5;
 const SERVICES_PER_ROUND: usize = 200;
@@ -70,7 +70,7 @@ struct Cost {
 /// Prints one table for kube-apiserver and each of `binaries`.
 pub(super) async fn compare(binaries: &[String]) -> Outcome<()> {
     let assets = std::env::var("KUBEBUILDER_ASSETS").map_err(|_| "KUBEBUILDER_ASSETS is not set")?;
-    println!("load average before: {}\n", load());
+    println!("load average before: {}\n", load_average());
     println!(
         "| Case | Stack | CPU, ms | Ratio | The controller's CPU, ms | p50, ms | p99, ms | Ratio at p99 |"
     );
@@ -89,7 +89,7 @@ pub(super) async fn compare(binaries: &[String]) -> Outcome<()> {
             let mut costs = vec![Cost::default(); stacks.len()];
             for round in 0..ROUNDS {
                 for (stack, cost) in stacks.iter_mut().zip(&mut costs) {
-                    stack.take_turn(&format!("measured-{existing}-{round}"), cost).await?;
+                    stack.measure_round(&format!("measured-{existing}-{round}"), cost).await?;
                 }
             }
             print_row(row, &stacks, costs);
@@ -100,22 +100,22 @@ pub(super) async fn compare(binaries: &[String]) -> Outcome<()> {
 
 fn print_row(row: &str, stacks: &[Stack], mut costs: Vec<Cost>) {
     let millis = |time: Duration| time.as_secs_f64() * 1e3;
-    let each = |cpu: Duration| millis(cpu) / (ROUNDS * SERVICES_PER_ROUND) as f64;
+    let cpu_per_service = |cpu: Duration| millis(cpu) / (ROUNDS * SERVICES_PER_ROUND) as f64;
     for cost in &mut costs {
         cost.latencies.sort_unstable();
     }
-    let latency = |cost: &Cost, share| millis(percentile(&cost.latencies, share));
-    let peer = &costs[0];
+    let latency = |cost: &Cost, quantile| millis(percentile(&cost.latencies, quantile));
+    let upstream_cost = &costs[0];
     for (stack, cost) in stacks.iter().zip(&costs) {
         println!(
             "| {row} | {} | {:.2} | {:.2} | {:.2} | {:.1} | {:.1} | {:.2} |",
             stack.name,
-            each(cost.cpu),
-            each(cost.cpu) / each(peer.cpu),
-            each(cost.controller_cpu),
+            cpu_per_service(cost.cpu),
+            cpu_per_service(cost.cpu) / cpu_per_service(upstream_cost.cpu),
+            cpu_per_service(cost.controller_cpu),
             latency(cost, 0.5),
             latency(cost, 0.99),
-            latency(cost, 0.99) / latency(peer, 0.99),
+            latency(cost, 0.99) / latency(upstream_cost, 0.99),
         );
     }
 }
@@ -178,7 +178,7 @@ impl Stack {
         Ok(())
     }
 
-    async fn take_turn(&mut self, prefix: &str, cost: &mut Cost) -> Outcome<()> {
+    async fn measure_round(&mut self, prefix: &str, cost: &mut Cost) -> Outcome<()> {
         let mut connection = LoadConnection::connect(&self.target).await?;
         let before = self.cpu()?;
         for (number, deletion) in deletions(NAMESPACE, prefix, 0..SERVICES_PER_ROUND).iter().enumerate() {
