@@ -25,7 +25,8 @@ const OWN_TARGET_PREFIXES: [&str; 8] = [
 
 /// Looks up a controller of the first release by its name in `--controllers`.
 ///
-/// # Errors Fails if no controller of the first release has that name.
+/// # Errors
+/// Fails if no controller of the first release has that name.
 pub fn controller(name: &str) -> Result<Controller, UnknownController> {
     find(ControllerId::all().filter_map(ControllerId::original), name)
 }

@@ -28,7 +28,8 @@ pub(crate) fn runs_to_completion(subcommand: &str) -> bool {
 
 /// Runs the command with these arguments and returns its output.
 ///
-/// # Errors Returns the error output. For `connect`, the output starts with the keyword from agnhost's documentation, such as `TIMEOUT`.
+/// # Errors
+/// Returns the error output. For `connect`, the output starts with the keyword from agnhost's documentation, such as `TIMEOUT`.
 pub fn run(words: &[String]) -> Result<String, String> {
     let read = |path: &str| fs::read_to_string(path).map_err(|error| format!("{path}: {error}\n"));
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {

@@ -19,7 +19,8 @@ const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
 /// Fetches the URL in the arguments and returns the output.
 ///
-/// # Errors Returns the text to print on standard error.
+/// # Errors
+/// Returns the text to print on standard error.
 pub fn run(words: &[String]) -> Result<String, String> {
     let options = Options::of(words)?;
     let body = fetch(&options)?;

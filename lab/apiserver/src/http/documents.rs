@@ -202,8 +202,7 @@ pub fn open_api(parts: &Parts) -> Option<Response<Body>> {
         _ => openapi::v3(path.strip_prefix("openapi/v3/")?)?,
     };
     let query = Query::parse(parts.uri.query().unwrap_or_default());
-    if let Some(requested) = query.get("hash").filter(|requested| *requested != document.hash) {
-        let _ = requested;
+    if query.get("hash").is_some_and(|requested| requested != document.hash) {
         let mut response = respond::text(StatusCode::MOVED_PERMANENTLY, "text/plain", Body::empty());
         let location = format!("{}?hash={}", parts.uri.path(), document.hash);
         if let Ok(location) = HeaderValue::from_str(&location) {

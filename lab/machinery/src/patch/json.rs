@@ -14,7 +14,8 @@ const MEMBERS: [&str; 4] = ["op", "path", "from", "value"];
 
 /// Applies a patch atomically to a copy of `live`. Also returns the unknown and duplicate fields of the patch.
 ///
-/// # Errors Returns 400 if the body is not a list of operations, 413 if it has too many operations, and 422 if an operation cannot be
+/// # Errors
+/// Returns 400 if the body is not a list of operations, 413 if it has too many operations, and 422 if an operation cannot be
 /// applied.
 pub(super) fn apply(
     live: &Value,

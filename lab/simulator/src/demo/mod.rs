@@ -67,7 +67,8 @@ pub struct Access<'a> {
 
 /// Creates the demo's objects and prints them.
 ///
-/// # Errors Fails if the lab rejects an object for any reason other than that it already exists, or if the output is closed.
+/// # Errors
+/// Fails if the lab rejects an object for any reason other than that it already exists, or if the output is closed.
 pub async fn run(api: &Arc<Api>, access: Access<'_>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
     tour(api, access, out).await?;
     suggest(out, access, "service-controller-manager", None)
