@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::args::ExplainFormat;
 
 /// Formats a result in the requested output format. `text` produces the text format.
-pub(crate) fn printed<T: Serialize>(
+pub(crate) fn format_output<T: Serialize>(
     format: ExplainFormat,
     found: &T,
     text: impl FnOnce() -> String,

@@ -61,7 +61,8 @@ pub fn is_open(path: &str) -> bool {
 
 /// Authenticates a request.
 ///
-/// # Errors 401 if the token is wrong, or if it is missing and the path requires a token.
+/// # Errors
+/// 401 if the token is wrong, or if it is missing and the path requires a token.
 pub(crate) fn authenticate(token: &Token, headers: &HeaderMap, path: &str) -> Result<Identity, ApiError> {
     let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
         let (scheme, rest) = value.split_once(' ')?;

@@ -227,7 +227,7 @@ impl State {
             (false, true) => self.write_stored(buffer, "ADDED", &event.object),
             (true, true) => self.write_stored(buffer, "MODIFIED", &event.object),
             (true, false) if event.ty == EventType::Deleted => {
-                self.write_stored(buffer, "DELETED", &event.object)
+                self.write_stored(buffer, "DELETED", &event.object);
             }
             (true, false) => {
                 let Some(previous) = &event.previous else { return };

@@ -73,7 +73,7 @@ pub(super) enum Name {
     /// NetworkPolicies, by namespace and the first label of their pod selector.
     Policies(Key),
     /// Workloads, by namespace and the words of their name.
-    WorkloadsByName(Key),
+    NamedWorkloads(Key),
     /// Services in any namespace, by name or label.
     AnyService(String),
     /// Workloads in any namespace, by pod label.
@@ -132,7 +132,7 @@ impl Definition {
     }
 
     fn workload_name_key(&self) -> Name {
-        Name::WorkloadsByName(self.key_in_namespace(&name_words(&self.id.key.1).join("-")))
+        Name::NamedWorkloads(self.key_in_namespace(&name_words(&self.id.key.1).join("-")))
     }
 
     pub(super) fn links(&self) -> Links {
