@@ -108,11 +108,11 @@ impl Run {
             }
             Fault::Lost => self.activate(fault, TimedFault::Lost, length, Scope::Nothing, Duration::ZERO),
             Fault::Conflict => {
-                self.activate(fault, TimedFault::Conflict, length, Scope::Nothing, Duration::ZERO)
+                self.activate(fault, TimedFault::Conflict, length, Scope::Nothing, Duration::ZERO);
             }
             Fault::Throttle if self.rng.random_bool(0.3) => self.overload(length * 2),
             Fault::Throttle => {
-                self.activate(fault, TimedFault::Throttle, length, Scope::Everything, RETRY_AFTER)
+                self.activate(fault, TimedFault::Throttle, length, Scope::Everything, RETRY_AFTER);
             }
             Fault::Restart => self.kill(process),
             Fault::LeaderChange => self.change_leader(LEASE + length),

@@ -30,7 +30,7 @@ pub(super) struct Published {
     /// of its pod.
     orphans: BTreeSet<String>,
     /// For each resource, Service and address, the index of the earliest state in `pods` that explains the published endpoint.
-    published_state_index: BTreeMap<(&'static str, String, String), usize>,
+    earliest_state_index: BTreeMap<(&'static str, String, String), usize>,
     /// The combinations of resource, Service and anchor pod address that have been published as ready.
     serving: BTreeSet<(&'static str, String, &'static str)>,
 }
@@ -221,22 +221,21 @@ impl Published {
                 && !self.orphans.contains(address)
                 && published(objects, change.resource, service).iter().all(|(other, _)| other != address)
             {
-                self.published_state_index.insert(key(address), states.len() - 1);
+                self.earliest_state_index.insert(key(address), states.len() - 1);
             }
         }
         for (address, ready) in new.iter().filter(|(address, ready)| old.get(*address) != Some(ready)) {
             let states = self.pods.get(address).map_or(&[][..], Vec::as_slice);
-            let published_state_index = self.published_state_index.entry(key(address)).or_default();
-            let Some(later) =
-                states[*published_state_index..].iter().position(|state| *state == Some(*ready))
+            let earliest_state_index = self.published_state_index.entry(key(address)).or_default();
+            let Some(later) = states[*earliest_state_index..].iter().position(|state| *state == Some(*ready))
             else {
-                let (resource, from) = (change.resource, std::mem::take(published_state_index));
+                let (resource, from) = (change.resource, std::mem::take(earliest_state_index));
                 return Err(format!(
                     "a removed pod returned: {resource} of {service} list {address} with ready={ready}, \
                      after state {from} of {states:?} was published"
                 ));
             };
-            *published_state_index += later;
+            *earliest_state_index += later;
         }
         Ok(())
     }

@@ -21,13 +21,13 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("webhook", "handled a create without one", |exchange| {
-        fake_unready_workload(exchange, "service-webhook", &[])
+        fake_unready_workload(exchange, "service-webhook", &[]);
     }),
     ("load-balancer", "to remove a stale condition", |exchange| {
         fake_unready_workload(exchange, "service-load-balancer", &[]);
     }),
     ("load-balancer", "to remove a stale condition", |exchange| {
-        fake_unready_workload(exchange, "service-announcer", &[])
+        fake_unready_workload(exchange, "service-announcer", &[]);
     }),
     ("endpoint-health", "to remove a stale annotation", |exchange| {
         fake_unready_workload(exchange, "service-endpoint-health", &[]);
@@ -57,7 +57,7 @@ const NAMESPACED: &[Case] = &[
         exchange.replace("/spec/ports/0/nodePort", json!(31000));
     }),
     ("duplicates", "to be rejected as already allocated", |exchange| {
-        fake_successful_create(exchange, "duplicates-rival")
+        fake_successful_create(exchange, "duplicates-rival");
     }),
     ("dual-stack", "an address of the other family", |exchange| {
         exchange.replace("/spec/clusterIPs/1", Value::Null);
