@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::{IpNet, Ipv4Net};
 use service_api::address::Family;
 
+pub use crate::mode::Mode;
 use crate::track::NodeInfo;
 
 /// The back end that programs the kernel.
@@ -26,20 +27,6 @@ impl Backend {
             Self::Iptables => "iptables",
         }
     }
-}
-
-/// The mode of kube-proxy whose behaviour the rules reproduce. Traffic that works with kube-proxy must work in the same mode here.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Mode {
-    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs and the unallocated addresses of the ServiceCIDRs.
-    #[default]
-    Nftables,
-    /// Blocks only ports that belong to a Service.
-    Iptables,
-    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs. On a node without an endpoint, a `Local` traffic
-    /// policy uses the endpoints of other nodes.
-    Ipvs,
 }
 
 /// How the proxy recognizes traffic from this node's pods.

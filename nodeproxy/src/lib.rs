@@ -25,6 +25,7 @@ pub mod health;
 pub mod iptables;
 pub mod metrics;
 pub mod migrate;
+mod mode;
 pub mod names;
 pub mod nft;
 pub mod objects;

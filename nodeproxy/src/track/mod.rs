@@ -22,8 +22,8 @@ pub use service::{PortInfo, ServiceInfo};
 pub use slice::{EndpointInfo, SliceInfo, SlicePort};
 
 use crate::{
-    config::Mode,
     endpoint::ServiceKey,
+    mode::Mode,
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
     scheduler::{SCHEDULER_ANNOTATION, Scheduler},
 };
