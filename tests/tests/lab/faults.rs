@@ -197,7 +197,7 @@ async fn run_fails_with_an_invalid_kubeconfig() {
     let file = dir.path().join("kubeconfig");
     let path = file.to_str().unwrap();
     for (text, part) in [
-        (kubeconfig_text("http://127.0.0.1:1") + "kind: Config\n", format!("kubeconfig {path}: ")),
+        ("clusters: 3\n".to_owned(), format!("kubeconfig {path}: ")),
         ("users: [\nclusters: }\n".to_owned(), format!("kubeconfig {path}: ")),
         (kubeconfig_text("apiserver"), "\"apiserver\" is not a valid http or https URL".to_owned()),
     ] {
