@@ -226,7 +226,7 @@ impl Published {
         }
         for (address, ready) in new.iter().filter(|(address, ready)| old.get(*address) != Some(ready)) {
             let states = self.pods.get(address).map_or(&[][..], Vec::as_slice);
-            let earliest_state_index = self.published_state_index.entry(key(address)).or_default();
+            let earliest_state_index = self.earliest_state_index.entry(key(address)).or_default();
             let Some(later) = states[*earliest_state_index..].iter().position(|state| *state == Some(*ready))
             else {
                 let (resource, from) = (change.resource, std::mem::take(earliest_state_index));
