@@ -78,7 +78,7 @@ pub(crate) async fn timeline(
     Json(history::of_service(&namespace, &name, &excerpt, window, now)).into_response()
 }
 
-/// Streams three types of server-sent event: `changes` has changed rows, `reconciles` has log lines, and `anew` tells the viewer to reload
+/// Streams three types of server-sent event: `changes` has changed rows, `reconciles` has log lines, and `anew` makes the browser reload
 /// all rows.
 pub(crate) async fn events(State(shared): State<Shared>) -> Response {
     let Some(viewer) = shared.live.add_viewer() else {
