@@ -117,10 +117,11 @@ async fn slice_bars_show_capacity_and_findings_agree_with_pod_readiness() {
                 contradictions.push(path.textContent); \
         }).observe(path, { childList: true, subtree: true })";
     viewer.browser.run(observe).await.unwrap();
+    // The pods are added one at a time, because the controller puts a batch that does not fit into the first slice into a new slice.
     for index in 1..5 {
         viewer.create_pod(&format!("web-{index}"), &json!({})).await;
+        viewer.until(&format!("document.querySelectorAll('.pod.ready').length === {index}")).await;
     }
-    viewer.until("document.querySelectorAll('.pod.ready').length === 4").await;
     let bars = "[...document.querySelectorAll('.capacity')].map((bar) => \
         [Math.round(100 * bar.firstChild.offsetWidth / bar.offsetWidth), bar.nextSibling.textContent]).sort()";
     assert_eq!(viewer.value(bars).await, json!([[100, "4 of 4 endpoints"], [25, "1 of 4 endpoints"]]));
